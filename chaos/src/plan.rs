@@ -256,11 +256,19 @@ impl FaultSchedule {
         FaultSchedule::at_pace(seed, nodes, limit, faults, PROGRAM_PACE)
     }
 
-    /// Widens each kill, pause and partition to the zone of its first node. The members must stay the same.
+    /// Widens each kill, pause and partition to the zone of its first node. Faults that overlap hit the same zone, because a
+    /// cluster survives the loss of only one. The members must stay the same.
     pub(crate) fn for_whole_zones(mut self) -> FaultSchedule {
-        for Step { action, .. } in &mut self.steps {
-            let Some(first) = action.nodes().first().copied() else { continue };
-            let nodes = (1..=self.nodes).filter(|number| number % ZONES == first.0 % ZONES).map(NodeNumber).collect();
+        let mut zone = 0;
+        let mut lost_until = 0;
+        for Step { from_ms, until_ms, action } in &mut self.steps {
+            let first = action.nodes().first().copied();
+            let Some(first) = first.filter(|_| Fault::OF_ZONES.contains(&action.fault())) else { continue };
+            if *from_ms >= lost_until {
+                zone = first.0 % ZONES;
+            }
+            lost_until = lost_until.max(*until_ms);
+            let nodes = (1..=self.nodes).filter(|number| number % ZONES == zone).map(NodeNumber).collect();
             match action.fault() {
                 Fault::Kill => *action = Action::KillZone { nodes },
                 Fault::Pause => *action = Action::PauseZone { nodes },
@@ -436,6 +444,17 @@ mod tests {
     use super::*;
 
     const TWO_MINUTES: Duration = Duration::from_secs(120);
+
+    #[test]
+    fn only_one_zone_is_lost_at_a_time() {
+        for seed in 1..50 {
+            let steps = FaultSchedule::new(seed, 5, TWO_MINUTES, &Fault::OF_ZONES.into()).for_whole_zones().steps;
+            for (at, step) in steps.iter().enumerate() {
+                let mut overlapping = steps[..at].iter().filter(|earlier| earlier.until_ms > step.from_ms);
+                assert!(overlapping.all(|earlier| earlier.action.nodes() == step.action.nodes()), "seed {seed}");
+            }
+        }
+    }
 
     fn all() -> BTreeSet<Fault> {
         Fault::ALL.into_iter().collect()

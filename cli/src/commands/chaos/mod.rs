@@ -135,7 +135,7 @@ struct RunArgs {
     /// Let a network partition cut off clients too; otherwise they reach both sides
     #[arg(long)]
     split_clients: bool,
-    /// Requests per second of the experiment's own clients [default: 500, or 100 with a command]
+    /// Requests per second of the experiment's own clients [default: 500, 100 with a command, or 10 with --round-trip]
     #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: Option<u32>,
     /// The seed of the plan: the same seed injects the same faults [default: random]
@@ -211,6 +211,12 @@ impl RunArgs {
             ([], Some(_)) => Fault::OF_REGIONS.into(),
             (faults, _) => faults.iter().copied().collect(),
         };
+        // The workloads use few keys, and a key takes only a few conflicting writes per second across regions.
+        let default_rate = match (self.round_trip, has_program) {
+            (Some(_), _) => 10,
+            (None, true) => 100,
+            (None, false) => 500,
+        };
         Ok(Experiment {
             // A small seed is easy to type.
             seed: self.seed.unwrap_or_else(|| rand::random_range(1..1_000_000)),
@@ -227,7 +233,7 @@ impl RunArgs {
             pw: self.pw.to_string(),
             last_write_wins: self.last_write_wins,
             split_clients: self.split_clients,
-            rate: self.rate.unwrap_or(if has_program { 100 } else { 500 }),
+            rate: self.rate.unwrap_or(default_rate),
             program: self.program.clone(),
         })
     }
