@@ -31,6 +31,8 @@ const MEMBER_AWAY: Excuse =
 struct ExpectedListings {
     /// The keys of each bucket that have a value, sorted.
     keys: BTreeMap<&'static str, Vec<Bytes>>,
+    /// Those of the keys whose values may expire during the checks.
+    expiring: BTreeSet<(&'static str, Bytes)>,
     /// Whether all members are present. If some are away, the cluster may refuse a listing.
     no_node_away: bool,
 }
@@ -77,16 +79,20 @@ impl Simulation {
         let lacks_member = self.lacks_member();
         let witness = lock(&self.witness);
         let mut keys: BTreeMap<&'static str, Vec<Bytes>> = BTreeMap::new();
+        let mut expiring = BTreeSet::new();
         for key in &self.scenario.keys {
             let listed = keys.entry(workload::bucket(key)).or_default();
             if !witness.live_values(key, away, time::wall()).is_empty() {
                 listed.push(key.key().clone());
+                if witness.live_values(key, away, time::wall().after(OPERATOR_TASK)).is_empty() {
+                    expiring.insert((workload::bucket(key), key.key().clone()));
+                }
             }
         }
         keys.values_mut().for_each(|keys| keys.sort());
         // The scans may be the first to read a damaged record. Its node then stops serving.
         let has_damage = self.servers.iter().any(|server| server.disk.memory.is_damaged());
-        ExpectedListings { keys, no_node_away: !lacks_member && !has_damage }
+        ExpectedListings { keys, expiring, no_node_away: !lacks_member && !has_damage }
     }
 }
 
@@ -110,14 +116,19 @@ async fn check(
     check_reused_request_id(&bucket).await?;
     check_invalid_writes(&bucket).await?;
     let keys = [(BUCKET, vec![Bytes::from("used again")])].into_iter().collect();
-    check_listings(&client, &ExpectedListings { keys, no_node_away: expected.no_node_away }).await
+    check_listings(&client, &ExpectedListings { keys, expiring: BTreeSet::new(), no_node_away: expected.no_node_away })
+        .await
 }
 
 async fn check_listings(client: &Client, expected: &ExpectedListings) -> Result<(), String> {
     for (name, keys) in &expected.keys {
         let bucket = client.bucket_named(workload::bucket_name(name));
+        let is_right = |listed: &[Bytes]| {
+            let has_expired = |key: &Bytes| !listed.contains(key) && expected.expiring.contains(&(*name, key.clone()));
+            keys.iter().filter(|key| !has_expired(key)).eq(listed)
+        };
         match list_all(&bucket).await {
-            Ok(listed) if listed == *keys => {}
+            Ok(listed) if is_right(&listed) => {}
             Ok(listed) => return Err(format!("the listing of {name} is {listed:?} instead of {keys:?}")),
             Err(ClientError::Incomplete(_)) if MEMBER_AWAY.count_if(!expected.no_node_away) => {}
             Err(error) => return Err(format!("{name} cannot be listed: {error}")),
