@@ -12,6 +12,9 @@
 //! that write, and does not write again. A write that waits for other regions is the exception: its call carries the
 //! deadline of the attempt.
 //!
+//! Close to the deadline, an attempt stays with a node that has sent anything meanwhile. The answer may be on its way from
+//! a distant node, and a retry would have to do the same work in less time.
+//!
 //! Rare steps are boxed, because the future of each request is as large as its largest step.
 
 pub(crate) mod bulk;
@@ -87,6 +90,10 @@ impl RequestContext {
     fn call(&self, until: Instant) -> CallContext {
         let deadline = if self.waits_for_regions { until } else { self.deadline };
         self.trace.call_within(deadline.saturating_duration_since(Instant::now()))
+    }
+
+    fn is_too_late_for_retry(&self, at: Instant) -> bool {
+        self.deadline.saturating_duration_since(at) < self.patience / 2
     }
 }
 
@@ -262,11 +269,12 @@ impl Router {
                 Step::GiveUp(error) => return Err(error),
             };
             let is_first = retry.uncertain() == 0 && !(is_strict && has_sent.load(Ordering::Relaxed));
-            let plan = (address, until, if is_first { AttemptKind::First } else { AttemptKind::Retry });
+            let kind = if is_first { AttemptKind::First } else { AttemptKind::Retry };
+            let plan = Plan { address, until, kind, live_since };
             let attempt = &|plan: Plan| {
                 // A first attempt that still dials must not arrive as the first copy after its hedge.
-                has_sent.fetch_or(plan.2 != AttemptKind::First, Ordering::Relaxed);
-                self.carry_out(request, plan, live_since, call)
+                has_sent.fetch_or(plan.kind != AttemptKind::First, Ordering::Relaxed);
+                self.carry_out(request, plan, call)
             };
             let Ended { address, result } = match request.hedging {
                 Hedging::Movable { bytes } if is_first => {
@@ -287,8 +295,7 @@ impl Router {
     async fn carry_out<T, F>(
         self: &Arc<Self>,
         request: &RequestContext,
-        (address, until, kind): Plan,
-        live_since: Option<Instant>,
+        Plan { address, until, kind, live_since }: Plan,
         call: &impl Fn(Connection, CallContext, AttemptKind) -> F,
     ) -> Ended<T>
     where
@@ -328,7 +335,6 @@ impl Router {
             Some(connection) => connection,
             None => Box::pin(self.dial(address, until)).await?,
         };
-        let timed_out = |at: Instant| AttemptError::Unknown(no_answer_within(at.saturating_duration_since(began)));
         let call_over = |connection: Connection| async move {
             let _permit = connection.in_flight.acquire().await;
             call(Arc::clone(&connection), request.call(until)).await
@@ -350,16 +356,29 @@ impl Router {
                 answer = Box::pin(again) => answer,
             }
         };
-        let answer = connection.wait_for(pin!(answer), until.into(), request.deadline.into()).await;
-        match answer {
+        let mut answer = pin!(answer);
+        let is_alive = || connection.has_answered_since(began.into());
+        let mut ended = connection.wait_for(&mut answer, until.into(), request.deadline.into()).await;
+        let stays = ended.is_err() && request.is_too_late_for_retry(until) && is_alive();
+        let until = if stays { request.deadline } else { until };
+        if stays {
+            ended = connection.wait_for(answer, until.into(), until.into()).await;
+        }
+        // A live node has not failed if an earlier attempt has left it too little time.
+        let no_answer = |at: Instant| {
+            let error = AttemptError::Unknown(no_answer_within(at.saturating_duration_since(began)));
+            let is_cut_short = live_since.is_some() && until == request.deadline;
+            if is_cut_short && is_alive() { error } else { self.node_failed(address, error) }
+        };
+        match ended {
             Ok(Ok(Ok(answer))) => {
                 self.note_answer(request, address, began, &connection);
                 self.check_layout_in_background(address, &connection);
                 Ok(answer)
             }
             Ok(Ok(Err(error))) => Err(Box::pin(self.request_failed(error, address, request.deadline)).await),
-            Ok(Err(error)) => Err(self.call_failed(error, address, &connection, || timed_out(until))),
-            Err(ended) => Err(self.node_failed(address, timed_out(ended.into()))),
+            Ok(Err(error)) => Err(self.call_failed(error, address, &connection, || no_answer(until))),
+            Err(at) => Err(no_answer(at.into())),
         }
     }
 
@@ -416,7 +435,7 @@ impl Router {
         error: RpcError,
         address: &str,
         connection: &Connection,
-        timed_out: impl Fn() -> AttemptError,
+        no_answer: impl Fn() -> AttemptError,
     ) -> AttemptError {
         if let Some(denied) = denial_of(&error) {
             let (error, avoid_for) = classify_denial(&denied);
@@ -442,7 +461,7 @@ impl Router {
                 self.avoid(address, PENALTY);
                 overloaded(PENALTY).0
             }
-            RpcError::DeadlineExceeded => self.node_failed(address, timed_out()),
+            RpcError::DeadlineExceeded => no_answer(),
             // The message could not be encoded. Nothing was sent, and the connection is still good.
             RpcError::Send(_) => AttemptError::NotDone(error.to_string()),
             RpcError::Shutdown | RpcError::Channel(_) => {

@@ -51,8 +51,16 @@ pub(super) struct Ended<T> {
     pub result: Result<T, AttemptError>,
 }
 
-/// The node of an attempt, the time until which the attempt waits, and the attempt's kind.
-pub(super) type Plan = (String, Instant, AttemptKind);
+/// An attempt that is about to begin.
+#[derive(Clone)]
+pub(super) struct Plan {
+    pub address: String,
+    /// The attempt waits for its answer until this time.
+    pub until: Instant,
+    pub kind: AttemptKind,
+    /// A connection that has received nothing since this instant may be dead.
+    pub live_since: Option<Instant>,
+}
 
 impl Hedging {
     pub fn movable_if(is_movable: bool, bytes: usize) -> Hedging {
@@ -70,15 +78,16 @@ impl Router {
         &self,
         request: &RequestContext,
         bytes: usize,
-        (address, until, kind): Plan,
+        plan: Plan,
         retry: &mut Retry,
         attempt: &impl Fn(Plan) -> F,
     ) -> Ended<T> {
+        let address = &plan.address;
         let least = request.patience / PATIENCE_DIVISOR;
         let attempt = |plan: Plan| async move {
             let sent = Instant::now();
-            self.lead_timer.renew(sent, least.min(plan.1 - sent));
-            lock(&self.nodes).silence_mut(&plan.0, request.access, least).note_call(sent);
+            self.lead_timer.renew(sent, least.min(plan.until - sent));
+            lock(&self.nodes).silence_mut(&plan.address, request.access, least).note_call(sent);
             let ended = attempt(plan).await;
             if !matches!(ended.result, Err(AttemptError::Unknown(_))) {
                 lock(&self.nodes).silence_mut(&ended.address, request.access, least).note_answer(sent, Instant::now());
@@ -87,30 +96,32 @@ impl Router {
         };
         let limit = {
             let mut nodes = lock(&self.nodes);
-            let limit = nodes.silence_mut(&address, request.access, least).limit();
+            let limit = nodes.silence_mut(address, request.access, least).limit();
             nodes.debt.begin_request(limit) + time_to_replicate(bytes)
         };
-        let mut first = pin!(attempt((address.clone(), until, kind)));
+        let mut first = pin!(attempt(plan.clone()));
         let other = tokio::select! {
             biased;
             ended = &mut first => return ended,
-            other = confirmed(limit, |now| self.substitute_for(&address, request.access, limit, retry, now)) => other,
+            other = confirmed(limit, |now| self.substitute_for(address, request.access, limit, retry, now)) => other,
         };
         lock(&self.nodes).debt.note_hedge();
         retry.try_last(&other);
         let end_of_patience = || request.deadline.min(Instant::now() + request.patience);
-        let hedge = Box::pin(attempt((other, end_of_patience(), AttemptKind::Retry)));
+        let hedge =
+            Box::pin(attempt(Plan { address: other, until: end_of_patience(), kind: AttemptKind::Retry, ..plan }));
         let receipt = Box::pin(async {
             lock(&self.nodes).debt.note_hedge();
-            attempt((address.clone(), end_of_patience(), AttemptKind::ReceiptOnly)).await.result.is_ok()
+            let receipt = Plan { until: end_of_patience(), kind: AttemptKind::ReceiptOnly, ..plan.clone() };
+            attempt(receipt).await.result.is_ok()
         });
         // A node that has been silent for the whole patience has failed, although no request has waited that long. All
         // requests then avoid the node, and probes look for its new address.
         let has_failed = |nodes: &Nodes, now| {
-            nodes.silence(&address, request.access).is_some_and(|node| node.waited(now) >= request.patience)
+            nodes.silence(address, request.access).is_some_and(|node| node.waited(now) >= request.patience)
         };
         let race = if request.access == Access::Read { Race::PlainRead } else { Race::PlainWrite };
-        let overtaken = || self.note_overtaken(&address, has_failed);
+        let overtaken = || self.note_overtaken(address, has_failed);
         Box::pin(run_race(race, (first, hedge), limit, receipt, overtaken, retry)).await
     }
 
@@ -118,7 +129,7 @@ impl Router {
     pub(super) async fn attempt_or_hedge<T, F: Future<Output = Ended<T>>>(
         &self,
         request: &RequestContext,
-        (address, until, kind): Plan,
+        Plan { address, until, kind, live_since }: Plan,
         may_hedge: &mut bool,
         retry: &mut Retry,
         attempt: &impl Fn(Plan) -> F,
@@ -132,7 +143,7 @@ impl Router {
         let attempt = |plan: Plan| async move {
             let sent = Instant::now();
             let ended = if until > began + patience {
-                Box::pin(self.while_alive(plan.0.clone(), patience, attempt(plan))).await
+                Box::pin(self.while_alive(plan.address.clone(), patience, attempt(plan))).await
             } else {
                 attempt(plan).await
             };
@@ -142,7 +153,7 @@ impl Router {
             ended
         };
         let delay = self.hedge_delay(request, &address);
-        let mut first = pin!(attempt((address.clone(), until, kind)));
+        let mut first = pin!(attempt(Plan { address: address.clone(), until, kind, live_since }));
         let early = if may_wait {
             Box::pin(self.answer_before_hedge(&address, delay, request.deadline, &mut first)).await
         } else {
@@ -157,7 +168,14 @@ impl Router {
         }
         let Some(other) = may_hedge.then(|| retry.take_next_node()).flatten() else { return first.await };
         *may_hedge = false;
-        let hedge = Box::pin(attempt((other, request.deadline.min(until + began.elapsed()), AttemptKind::Retry)));
+        // If the first connection has died silently, the others have probably died too.
+        let is_silent = self.pool.established(&address).is_some_and(|open| !open.has_answered_since(began.into()));
+        let hedge = Box::pin(attempt(Plan {
+            address: other,
+            until: request.deadline.min(until + began.elapsed()),
+            kind: AttemptKind::Retry,
+            live_since: live_since.or(is_silent.then_some(began)),
+        }));
         let overtaken = || self.note_overtaken(&address, |_, _| true);
         Box::pin(run_race(race, (first, hedge), delay, std::future::ready(true), overtaken, retry)).await
     }

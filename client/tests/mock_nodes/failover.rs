@@ -18,22 +18,27 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Extra time for a busy machine.
 const SLACK: Duration = Duration::from_millis(700);
 
-async fn client(seed: String) -> Bucket {
+async fn connect(seed: String) -> Client {
     let options = ClientOptions { timeout: TIMEOUT, ..ClientOptions::default() };
-    Client::connect_with([seed], options).await.unwrap().bucket("b").unwrap()
+    Client::connect_with([seed], options).await.unwrap()
+}
+
+async fn client(seed: String) -> Bucket {
+    connect(seed).await.bucket("b").unwrap()
 }
 
 /// A cluster of nodes with these behaviours, in the order in which the client tries them for the key `k`. Returns a
 /// bucket, and the addresses in this order.
 async fn cluster_of<const NODES: usize>(behaviours: [Behaviour; NODES]) -> (Bucket, Vec<String>) {
-    cluster_behind(Arc::default(), behaviours).await
+    let (client, addresses) = cluster_behind(Arc::default(), behaviours).await;
+    (client.bucket("b").unwrap(), addresses)
 }
 
 /// Like `cluster_of`, behind a firewall that silently drops all open connections when it is notified.
 async fn cluster_behind<const NODES: usize>(
     firewall: Arc<Notify>,
     behaviours: [Behaviour; NODES],
-) -> (Bucket, Vec<String>) {
+) -> (Client, Vec<String>) {
     let mut listeners = BTreeMap::new();
     let mut members = Vec::new();
     for number in 1..=NODES as u64 {
@@ -54,7 +59,7 @@ async fn cluster_behind<const NODES: usize>(
     // The seed is not a member, so the client can always get the layout.
     let (listener, seed) = listener().await;
     tokio::spawn(healthy.serve(listener));
-    (client(seed).await, addresses)
+    (connect(seed).await, addresses)
 }
 
 #[tokio::test]
@@ -73,7 +78,8 @@ async fn after_a_silent_node_the_next_one_is_tried() {
 #[tokio::test]
 async fn a_request_meets_a_short_deadline_although_all_connections_have_died_silently() {
     let firewall = Arc::new(Notify::new());
-    let (bucket, addresses) = cluster_behind(Arc::clone(&firewall), [Behaviour::Answers; 2]).await;
+    let (client, addresses) = cluster_behind(Arc::clone(&firewall), [Behaviour::Answers; 2]).await;
+    let bucket = client.bucket("b").unwrap();
     let mut connected = BTreeSet::new();
     for key in 0..100 {
         connected.insert(bucket.get(format!("k{key}")).await.unwrap().via().to_owned());
@@ -81,6 +87,40 @@ async fn a_request_meets_a_short_deadline_although_all_connections_have_died_sil
     assert_eq!(connected.len(), addresses.len());
     firewall.notify_waiters();
     bucket.get("k").timeout(Duration::from_secs(2)).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_hedge_of_a_strict_request_replaces_its_connection_if_the_first_one_is_silent() {
+    let firewall = Arc::new(Notify::new());
+    let (client, _) = cluster_behind(Arc::clone(&firewall), [Behaviour::Answers; 2]).await;
+    let bucket = client.strict("b").unwrap();
+    for key in 0..100 {
+        bucket.get(format!("k{key}")).await.unwrap();
+    }
+    firewall.notify_waiters();
+    // The deadline comes before a retry could replace a connection, and before a ping could.
+    bucket.get("k").timeout(Duration::from_millis(950)).await.unwrap();
+}
+
+/// The nodes that get a conditional put before its deadline, if no node answers it.
+async fn nodes_tried(bucket: &Bucket, timeout: Duration) -> Vec<String> {
+    match bucket.put("k", "v").if_absent().timeout(timeout).await.unwrap_err() {
+        ClientError::DeadlinePassed { tried } => tried.into_iter().map(|attempt| attempt.address).collect(),
+        error => panic!("{error}"),
+    }
+}
+
+#[tokio::test]
+async fn a_request_stays_with_a_live_node_if_a_retry_would_have_little_time() {
+    let (bucket, addresses) = cluster_of([Behaviour::IsSilent; 2]).await;
+    assert_eq!(nodes_tried(&bucket, Duration::from_secs(1)).await, addresses[..1]);
+}
+
+#[tokio::test]
+async fn a_live_node_is_not_avoided_because_the_deadline_has_cut_a_retry_short() {
+    let (bucket, addresses) = cluster_of([Behaviour::IsSilent; 3]).await;
+    assert_eq!(nodes_tried(&bucket, Duration::from_secs(2)).await, addresses[..2]);
+    assert_eq!(nodes_tried(&bucket, Duration::from_secs(1)).await, addresses[1..2]);
 }
 
 #[tokio::test]
