@@ -69,10 +69,19 @@ impl Task {
                 fallback.slow_after = Duration::ZERO;
             }
         }
+        // The read then also waits for the other primaries. That wait has begun already if a primary owes an answer, for
+        // example to the fast read.
+        let hinted = coordinator.hinted(reads);
+        let mut primaries = self.candidates(&coordinator.cluster, &primaries.all());
+        for primary in primaries.iter_mut().filter(|_| !hinted.is_empty()) {
+            if let Some(link) = coordinator.cluster.links.get(primary.node, Class::Peer) {
+                primary.slow_after = primary.slow_after.saturating_sub(link.reads.silence().waited(self.begun));
+            }
+        }
         Ok(GetPlan {
-            primaries: self.candidates(&coordinator.cluster, &primaries.all()),
+            primaries,
             fallbacks,
-            hinted: coordinator.hinted(reads),
+            hinted,
             quorum,
             wait_for_repair: repair_quorums.is_some(),
             repair_quorums: repair_quorums.unwrap_or_default(),
