@@ -121,6 +121,8 @@ struct SharedState {
     setting_changes: VecDeque<(HostId, SettingsChange)>,
     /// Each change with the node that has acknowledged it.
     acknowledged_settings: Vec<(HostId, BucketName, Registers)>,
+    /// Set if the operator has undone settings since the last change was sent. That change may be undone too.
+    are_settings_undone: bool,
     settings_sync: Option<settings_sync::SyncCall>,
     finished_clients: usize,
     /// Whether every read of the latest round succeeded.

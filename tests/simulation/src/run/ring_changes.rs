@@ -152,6 +152,14 @@ impl Simulation {
     }
 }
 
+impl SharedState {
+    /// Keeps only this many of the acknowledged changes.
+    pub(super) fn undo_settings_after(&mut self, kept: usize) {
+        self.acknowledged_settings.truncate(kept);
+        self.are_settings_undone = true;
+    }
+}
+
 /// Proposes each ring change until it is chosen, trying one node after another. Sends each change of a setting once.
 async fn carry_out_requests(network: &NetworkHandle, shared: &Mutex<SharedState>, nodes: usize) {
     let mut proposer = 0;
@@ -160,7 +168,9 @@ async fn carry_out_requests(network: &NetworkHandle, shared: &Mutex<SharedState>
         let setting_change = lock(shared).setting_changes.pop_front();
         if let Some((node, change)) = setting_change {
             let bucket = change.bucket.clone();
+            lock(shared).are_settings_undone = false;
             let acknowledged = change_setting(network, shared, node, change).await.ok();
+            let acknowledged = acknowledged.filter(|_| !lock(shared).are_settings_undone);
             lock(shared).acknowledged_settings.extend(acknowledged.map(|registers| (node, bucket, registers)));
         }
         let Some(changes) = lock(shared).ring_changes.front().cloned() else { continue };

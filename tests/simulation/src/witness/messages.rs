@@ -335,13 +335,19 @@ impl Witness {
     }
 
     /// Checks a read that waited for its repair: it may return only what a quorum has stored. Disks that were lost
-    /// after the read was `sent` still count towards that quorum.
+    /// after the read was `sent` still count towards that quorum, and so do copies that were handed off since then.
     fn check_repair(&mut self, quorum: &QuorumRequest, reply: &GetReply, sent: SimTime) {
         let key = &quorum.key;
         if reply.clock.is_empty() || self.is_removed_tombstone(key, &reply.clock) {
             return;
         }
-        let holds = |index: &usize| self.disks[*index].has_covered_since(sent, key, &reply.clock);
+        let has_handed_off = |index: usize| {
+            let dropped = self.confirmed_drops.get(&(index, key.clone()));
+            dropped.is_some_and(|dropped| dropped.covers_all(&reply.clock))
+                && self.last_removals.get(&index).is_some_and(|at| *at >= sent)
+        };
+        let holds =
+            |index: &usize| self.disks[*index].has_covered_since(sent, key, &reply.clock) || has_handed_off(*index);
         let holders: Vec<usize> = (0..self.disks.len()).filter(holds).collect();
         // A fallback of the quorum may have delivered and dropped its copy. Then all primaries have it.
         let handed_off = self.primaries(key).iter().all(|primary| holders.contains(primary));

@@ -112,7 +112,7 @@ impl Simulation {
             server.wipe(identity, self.scenario.seed);
         }
         lock(&self.witness).cluster_replaced(self.servers.iter().map(|server| server.identity.clone()).collect());
-        lock(&self.shared).acknowledged_settings.clear();
+        lock(&self.shared).undo_settings_after(0);
         self.operator_state.is_given_up = false;
         self.run_until(self.now + TAIL_PAUSE);
         for index in 0..self.servers.len() {

@@ -30,7 +30,7 @@ impl Simulation {
         let Some(snapshot) = &self.operator_state.snapshot else { return false };
         self.servers.iter().zip(&snapshot.disks).for_each(|(server, copy)| server.disk.memory.restore(copy));
         lock(&self.witness).cluster_rolled_back(snapshot.witnessed.clone());
-        lock(&self.shared).acknowledged_settings.truncate(snapshot.acknowledged_settings);
+        lock(&self.shared).undo_settings_after(snapshot.acknowledged_settings);
         self.demand_resets();
         true
     }
