@@ -636,6 +636,17 @@ def test_the_dashboard_shows_the_findings_of_the_doctor(page: Page, cluster: Clu
     expect(finding).to_have_count(0)
 
 
+def test_the_dashboard_shows_the_round_trips_between_zones_and_what_their_loss_would_cost(page: Page) -> None:
+    with Cluster(3, "--chaos", "--chaos-round-trip", "80ms") as stretched:
+        eventually("distances are known", lambda: "round trips" in stretched.run("doctor", check=False).stdout)
+        page.goto(stretched.urls[0])
+        findings = page.get_by_role("listitem")
+        expect(findings.filter(has_text="round trips")).to_contain_text(re.compile(r"z1 to z2 \d+ ms, z1 to z3"))
+        expect(findings.filter(has_text=re.compile("any one zone can be lost", re.IGNORECASE))).to_have_count(1)
+        stretched.kill(3)
+        expect(findings.filter(has_text="loss of zone z1 would stop 100.0% of strict keys")).to_have_count(1)
+
+
 def test_the_page_says_that_its_data_is_stale_while_its_node_is_gone(page: Page, cluster: Cluster) -> None:
     page.goto(cluster.urls[1])
     expect(page.locator("#connection")).to_contain_text("Live")
