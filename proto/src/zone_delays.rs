@@ -4,7 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use futures_timer::Delay;
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep_until};
 
 /// A named transaction takes five round trips, and has to fit into its deadline several times.
 const MAX_ROUND_TRIP_MS: u16 = 200;
@@ -50,6 +52,17 @@ impl fmt::Display for ZoneDelays {
         match self.0 {
             [first, second, third] if first == second && first == third => write!(f, "{first}ms"),
             [first, second, third] => write!(f, "{first}ms,{second}ms,{third}ms"),
+        }
+    }
+}
+
+/// Waits until delayed bytes are due. tokio's timer alone wakes up to 2 ms late, which would turn a round trip of 10 ms
+/// into one of 13 ms. It is still needed for tests, in which tokio's clock jumps ahead.
+pub async fn until_due(due: Instant) {
+    while Instant::now() < due {
+        tokio::select! {
+            () = sleep_until(due) => {}
+            () = Delay::new(due.saturating_duration_since(Instant::now())) => {}
         }
     }
 }

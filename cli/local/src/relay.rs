@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use starling_proto::zone_delays::until_due;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use crate::error::{LocalError, failed};
 
@@ -119,10 +120,7 @@ impl Wire {
         };
         let deliver = async {
             while let Some((due, chunk)) = in_flight.recv().await {
-                // tokio would round even an empty sleep up to the next millisecond.
-                if due > Instant::now() {
-                    sleep_until(due).await;
-                }
+                until_due(due).await;
                 // The wait cannot fail, because `self` keeps the sender alive.
                 drop(is_cut.wait_for(|is_cut| !*is_cut).await);
                 if chunk.is_empty() {

@@ -11,6 +11,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use starling_proto::control::{LostTraffic, SilencedConnections};
 use starling_proto::network::{BoxedStream, ByteStream, Network};
+use starling_proto::zone_delays::until_due;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, ReadBuf};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -115,10 +116,7 @@ async fn carry(
     };
     let receive = async {
         while let Some((due, sent)) = delayed.recv().await {
-            // Skip the timer if there is no delay, because tokio would round the sleep up to the next millisecond.
-            if due > Instant::now() {
-                tokio::time::sleep_until(due).await;
-            }
+            until_due(due).await;
             chaos.wait_until_connected(address).await;
             if sent.is_empty() {
                 return to.shutdown().await;
