@@ -137,6 +137,17 @@ async fn a_read_waits_for_a_silent_peer_only_until_its_answer_is_unusually_late(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_read_waits_only_once_for_a_silent_primary_while_another_one_lacks_writes() {
+    let (node, Placed { key, primaries, fallbacks }) = with_apples().await;
+    node.read(GetRequest { r: Level::All, ..get(&key) }).await.unwrap();
+    node.announce_hints(&fallbacks[0], [primaries[1].id]);
+    primaries[0].script().delay = SILENT;
+    let (values, took) = timed(node.values(&key)).await;
+    assert_eq!(values, ["apples"]);
+    assert!(took < 2 * 50, "{took} ms");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_read_of_all_replicas_waits_for_the_one_that_is_usually_slowest() {
     let (node, Placed { key, primaries, .. }) = with_apples().await;
     primaries[0].script().delay = ms(100);
