@@ -3,6 +3,7 @@
 mod commands;
 mod outages;
 mod proposers;
+mod upgrades;
 
 use starling_tests::{Builder, Cluster, Starling, eventually};
 
