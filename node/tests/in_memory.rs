@@ -90,6 +90,15 @@ impl WallClock for FixedClock {
     }
 }
 
+/// Nodes expect the clocks of their peers to advance. With a fixed clock, they would refuse the dates of later requests.
+struct RunningClock(tokio::time::Instant);
+
+impl WallClock for RunningClock {
+    fn now(&self) -> WallTime {
+        NOON.after(self.0.elapsed())
+    }
+}
+
 /// Runs blocking work on the calling task, and counts it.
 #[derive(Default)]
 struct InlineBlocking(AtomicUsize);
@@ -150,6 +159,8 @@ struct TestCluster {
     blocking: Arc<InlineBlocking>,
     /// Disturbs the connections of nodes and clients.
     chaos: Option<Arc<Chaos>>,
+    /// Puts each node into a zone of its own, with these round trips between the zones.
+    round_trips: Option<&'static str>,
     /// How long each sync of a writer takes.
     sync_time: Option<Duration>,
     /// Replaces [`FixedClock`].
@@ -182,7 +193,10 @@ impl TestCluster {
             ("seeds", advertised(1)),
         ];
         let further = self.flags.iter().map(|&(key, value)| (key, value.to_owned()));
-        let flags = flags.into_iter().chain(further).map(|(key, value)| (key.to_owned(), value));
+        let stretched = self.round_trips.into_iter().flat_map(|delays| {
+            [("zone", format!("z{number}")), ("chaos", "true".to_owned()), ("chaos_round_trip", delays.to_owned())]
+        });
+        let flags = flags.into_iter().chain(further).chain(stretched).map(|(key, value)| (key.to_owned(), value));
         let config = Config::from_settings(&Settings::collect(None, std::iter::empty(), flags)).unwrap();
         let environment = Environment {
             network: Arc::new(self.network.clone()),
@@ -191,7 +205,7 @@ impl TestCluster {
             resolver: Arc::new(self.names.clone()),
             chaos: None,
         };
-        let environment = match &self.chaos {
+        let environment = match self.round_trips.map(|_| Arc::default()).or_else(|| self.chaos.clone()) {
             Some(chaos) => chaos.environment(environment),
             None => environment,
         };

@@ -44,7 +44,7 @@ use crate::range::{ReadRange, ReadRangeOptions, ReplicaPageOptions};
 use crate::region::Inspect;
 use crate::rollback::{Exchange, Exchanged};
 use crate::scan::ScanVotes;
-use crate::strict::{Decided, Propose, Recall, StrictAccept, StrictRead};
+use crate::strict::{Decided, Propose, Recall, StrictAccept, StrictRead, StrictReadOptions};
 use crate::table::{LearnTable, LearnedTable};
 
 #[tarpc::service]
@@ -93,7 +93,7 @@ pub trait PeerService {
     /// Returns as soon as that page would not be empty. Without a change, the call runs into its deadline.
     async fn await_log(request: WithOptions<ReadLog>) -> Reply<()>;
     /// What the node holds for a strict key, after a promise if the request asks for one.
-    async fn strict_read(request: WithOptions<StrictRead>) -> Reply<Result<Held, Declined>>;
+    async fn strict_read(request: WithOptions<StrictRead, StrictReadOptions>) -> Reply<Result<Held, Declined>>;
     /// Accepts a proposal for a strict key. The node answers after the sync.
     async fn strict_accept(
         request: WithOptions<StrictAccept>,

@@ -35,6 +35,13 @@ pub struct StrictRead {
     pub known: Ballot,
 }
 
+starling_core::options! {
+    pub struct StrictReadOptions {
+        /// A transaction blocks a command of the sender. Set only if the key's primaries are distant.
+        optional 1 => pub is_blocked: bool,
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrictAccept {
     pub epoch: Epoch,

@@ -44,7 +44,7 @@ use starling_proto::peer::{
 use starling_proto::range::{ReadRange, ReplicaPageOptions};
 use starling_proto::region::Inspect;
 use starling_proto::scan::ScanVotes;
-use starling_proto::strict::{Decided, Propose, Recall, StrictAccept, StrictRead};
+use starling_proto::strict::{Decided, Propose, Recall, StrictAccept, StrictRead, StrictReadOptions};
 use starling_proto::table::{LearnTable, LearnedTable};
 use starling_proto::trace::{SpanKind, Trace};
 use starling_proto::{CallContext, ServerError};
@@ -143,7 +143,9 @@ impl Peer {
             Request::ReadLog { request } => respond(Response::ReadLog, self.read_log(request.body)),
             Request::ReadLogs { request } => respond(Response::ReadLogs, self.read_logs(request.body)),
             Request::AwaitLog { request } => respond(Response::AwaitLog, self.await_log(request.body)),
-            Request::StrictRead { request } => respond(Response::StrictRead, self.strict_read(request.body)),
+            Request::StrictRead { request } => {
+                respond(Response::StrictRead, self.strict_read(request.body, request.options))
+            }
             Request::StrictAccept { request } => {
                 self.strict_accept(request.body).map(|reply| Ok(Response::StrictAccept(accept_reply(reply)))).boxed()
             }
@@ -458,9 +460,13 @@ impl Peer {
         self.node.cluster.store.await_log(request).await.map_err(peer_error)
     }
 
-    async fn strict_read(self, read: StrictRead) -> Result<Result<Held, Declined>, PeerError> {
+    async fn strict_read(
+        self,
+        read: StrictRead,
+        options: StrictReadOptions,
+    ) -> Result<Result<Held, Declined>, PeerError> {
         let ring = self.ring(read.epoch).await?;
-        if read.prepare.and_then(strict::Prepare::promise).is_some() {
+        if options.is_blocked || read.prepare.and_then(strict::Prepare::promise).is_some() {
             self.node.coordinator.note_proposer(self.from, &read.key);
         }
         let held = self.node.cluster.store.strict_read(&ring, read).await;

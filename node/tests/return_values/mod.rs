@@ -7,8 +7,6 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 use starling_core::ids::RequestId;
 use starling_core::options::NoOptions;
-use starling_core::wall::WallTime;
-use starling_node::runtime::environment::WallClock;
 use starling_proto::call_within;
 use starling_proto::data::spawn_client;
 use starling_proto::hello::{Class, Hello, PROTOCOLS};
@@ -19,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::paused_clock::PausedClock;
 use crate::transactions::start;
-use crate::{NOON, Started, TIMEOUT, TestCluster, address};
+use crate::{RunningClock, Started, TIMEOUT, TestCluster, address};
 
 const TABLE: &str = "carts";
 const SYNC_TIME: Duration = Duration::from_millis(200);
@@ -27,15 +25,6 @@ const ITEM_BYTES: usize = 400_000;
 /// This number exceeds the 128 commands that one round takes from the queue. A round returns 11 copies of the item,
 /// so these updates need 14 rounds.
 const UPDATES: u16 = 150;
-
-/// Nodes expect the clocks of their peers to advance. With a fixed clock, they would refuse the dates of these updates.
-struct RunningClock(Instant);
-
-impl WallClock for RunningClock {
-    fn now(&self) -> WallTime {
-        NOON.after(self.0.elapsed())
-    }
-}
 
 #[tokio::test(start_paused = true)]
 async fn the_output_limit_holds_when_an_item_grows_within_a_round() {

@@ -1,5 +1,7 @@
 //! Transactions in states that need exact timing. All tests run in paused time.
 
+mod stretched;
+
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -155,13 +157,21 @@ fn find_key(member: &Started, prefix: &str, is_wanted: impl Fn(&[NodeId]) -> boo
     keys.find(|key| is_wanted(&ring.read().primaries_of(key))).unwrap()
 }
 
+async fn add_one(member: &Started, keys: &[ObjectKey]) -> Result<TransactOutcome, RequestError> {
+    add_one_within(member, keys, Duration::from_secs(2)).await
+}
+
 /// Calls the node directly, because a client would date its request by the real clock.
-async fn add_one(Started { node, .. }: &Started, keys: &[ObjectKey]) -> Result<TransactOutcome, RequestError> {
+async fn add_one_within(
+    Started { node, .. }: &Started,
+    keys: &[ObjectKey],
+    limit: Duration,
+) -> Result<TransactOutcome, RequestError> {
     let add = |key: &ObjectKey| ActionRequest::new(key.clone(), ActionKind::Add { by: 1, min: None, max: None });
     let actions = keys.iter().map(add).collect();
     let asked =
         TransactRequest { actions, request_id: new_id(), first_attempt: true, name: None, options: NoOptions {} };
-    let request = node.coordinator.request(Trace::random(), deadline_in(Duration::from_secs(2))).unwrap();
+    let request = node.coordinator.request(Trace::random(), deadline_in(limit)).unwrap();
     node.transactions.transact(request, asked).await
 }
 

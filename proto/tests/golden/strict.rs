@@ -17,7 +17,7 @@ use starling_core::transaction::{Obstacle, Reply, Step};
 use starling_core::wall::WallTime;
 use starling_proto::data::{PutOptions, PutReplyOptions};
 use starling_proto::peer::{PeerServiceRequest as Request, PeerServiceResponse as Response};
-use starling_proto::strict::{Command, Decided, Decision, Propose, StrictAccept, StrictRead};
+use starling_proto::strict::{Command, Decided, Decision, Propose, StrictAccept, StrictRead, StrictReadOptions};
 
 use crate::examples::{bucket, bytes};
 use crate::table::{Table, every};
@@ -51,6 +51,7 @@ pub fn add_commands(table: &mut Table) {
     let (operation, precondition) = (Some(Box::new(ADD)), Some(Box::new(write().precondition)));
     table.row("put", &PutOptions { operation, precondition, first_attempt: true, ..PutOptions::default() });
     table.row("reply", &PutReplyOptions { number: Some(-2), ..PutReplyOptions::default() });
+    table.row("read", &StrictReadOptions { is_blocked: true });
     table.heading("strict: Command");
     every!(table, Command {
         Read => Command::Read,

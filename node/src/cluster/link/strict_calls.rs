@@ -8,8 +8,9 @@ use starling_core::report::Failure;
 use starling_core::ring::Epoch;
 use starling_core::strict::{Declined, Held, Recollection};
 use starling_proto::cut::CutStatus;
+use starling_proto::data::WithOptions;
 use starling_proto::peer::PeerClient;
-use starling_proto::strict::{Recall, StrictAccept, StrictRead};
+use starling_proto::strict::{Recall, StrictAccept, StrictRead, StrictReadOptions};
 use starling_proto::trace::Trace;
 
 use super::{Link, peer_failure};
@@ -17,11 +18,11 @@ use super::{Link, peer_failure};
 impl Link {
     pub(crate) async fn strict_read(
         &self,
-        read: StrictRead,
+        read: WithOptions<StrictRead, StrictReadOptions>,
         trace: Trace,
         timeout: Duration,
     ) -> Result<Held, Declined> {
-        let call = |client: Arc<PeerClient>, context| async move { client.strict_read(context, read.into()).await };
+        let call = |client: Arc<PeerClient>, context| async move { client.strict_read(context, read).await };
         self.timed(&self.reads, trace, timeout, call).await?.map_err(peer_failure)?
     }
 

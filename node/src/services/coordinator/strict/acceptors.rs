@@ -12,8 +12,9 @@ use starling_core::object::Object;
 use starling_core::preference::Primaries;
 use starling_core::report::{Failure, Outcome, Refusal, Repair, ReplicaReport, Role};
 use starling_core::strict::{Ballot, Declined, Held, Poll, Prepare, Register, Survey};
+use starling_proto::data::WithOptions;
 use starling_proto::hello::Class;
-use starling_proto::strict::{StrictAccept, StrictRead};
+use starling_proto::strict::{StrictAccept, StrictRead, StrictReadOptions};
 use tokio::time::timeout;
 
 use super::get::Absence;
@@ -39,6 +40,7 @@ pub(super) struct Acceptors<'a> {
     own: Option<Result<Held, Declined>>,
     /// Whether reads and prepares go to all acceptors at once, which saves a round trip if their answers differ.
     pub asks_all: bool,
+    options: StrictReadOptions,
     /// This node's copy. Acceptors with the same ballot do not send their copies.
     pub known: Object,
     /// The replies to the last message.
@@ -80,12 +82,20 @@ impl<'a> Acceptors<'a> {
             fence_check,
             own,
             asks_all: false,
+            options: StrictReadOptions::default(),
             known,
             replicas: Vec::new(),
             declined: Vec::new(),
             is_proven: false,
             cut: None,
         }
+    }
+
+    /// Makes the next messages tell all acceptors that a transaction blocks a command here. A blocked command starts no
+    /// round, so a busy proposer in another region would otherwise never learn of it, and never free the key.
+    pub fn announce_conflict(&mut self) {
+        self.options.is_blocked = true;
+        self.asks_all = true;
     }
 
     /// The chosen state. None if only a round can tell.
@@ -150,6 +160,7 @@ impl<'a> Acceptors<'a> {
         let (node, request) = (self.node, self.request);
         let read =
             StrictRead { epoch: request.ring.epoch(), key: self.key.clone(), prepare, known: Ballot::of(&self.known) };
+        let read = WithOptions { body: read, options: self.options.clone() };
         unasked.retain(|acceptor| survey.replies().iter().all(|(by, _)| by != acceptor));
         node.cluster.rank_replicas(&mut unasked, |acceptor| {
             (!first.contains(&acceptor), !node.is_responsive(acceptor), !self.primaries.read().contains(&acceptor))
@@ -254,17 +265,28 @@ impl Coordinator {
         majority.iter().map(|node| self.cluster.distance_to(*node)).max().unwrap_or_default()
     }
 
+    /// The distance of the key's farthest primary.
+    pub(super) fn trip_to_all(&self, request: &Request, key: &ObjectKey) -> Duration {
+        let primaries = request.ring.read().primaries_of(key);
+        primaries.iter().map(|node| self.cluster.distance_to(*node)).max().unwrap_or_default()
+    }
+
     /// Whether most primaries of a key are up, and have not been late recently.
     pub(crate) fn has_responsive_majority(&self, request: &Request, key: &ObjectKey) -> bool {
         let primaries = request.ring.read().primaries_of(key);
         2 * primaries.iter().filter(|node| self.is_responsive(**node)).count() > primaries.len()
     }
 
-    async fn read_at(&self, to: NodeId, request: &Request, read: StrictRead) -> Result<Held, Declined> {
-        let (leg, key) = (self.telemetry.leg(request.trace, LegCall::Read, to), read.key.clone());
+    async fn read_at(
+        &self,
+        to: NodeId,
+        request: &Request,
+        read: WithOptions<StrictRead, StrictReadOptions>,
+    ) -> Result<Held, Declined> {
+        let (leg, key) = (self.telemetry.leg(request.trace, LegCall::Read, to), read.body.key.clone());
         let limit = self.time_for_call(request, 0);
         let reply = if to == self.cluster.id() {
-            Box::pin(timeout(limit, self.cluster.store.strict_read(&request.ring, read)))
+            Box::pin(timeout(limit, self.cluster.store.strict_read(&request.ring, read.body)))
                 .await
                 .unwrap_or(Err(NO_ANSWER))
         } else {

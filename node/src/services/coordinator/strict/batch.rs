@@ -323,8 +323,8 @@ impl Drop for Batch {
     }
 }
 
-/// How long a command stays parked, if a majority is this far away. An intent lasts up to six trips. A command loses
-/// its turn unless it is still parked when the intent ends.
+/// How long a command stays parked, if the farthest region is this far away. An intent lasts up to six such trips,
+/// because any region may decide its transaction. A command loses its turn unless it is still parked when the intent ends.
 pub(super) fn time_parked(trip: Duration) -> Duration {
     MAX_PARKED + 6 * trip
 }

@@ -65,7 +65,7 @@ impl Coordinator {
         }
     }
 
-    /// Notes that a peer runs a round for the key.
+    /// Notes that a peer runs a round for the key, or waits for its turn.
     pub(crate) fn note_proposer(&self, peer: NodeId, key: &ObjectKey) {
         if !self.cluster.distance_to(peer).is_zero() {
             self.proposer.note_contended(key);

@@ -61,7 +61,7 @@ impl Coordinator {
             let request = Request { ring, fences: self.cluster.store.fences(), ..request };
             match self.decide(&request, &key, &mut batch).await {
                 Ok(chosen) => {
-                    let parked_for = || time_parked(self.trip_to_majority(&request, &key));
+                    let parked_for = || time_parked(self.trip_to_all(&request, &key));
                     self.counters.transaction_conflicts.add(batch.answer(chosen, parked_for));
                     backoff = Duration::ZERO;
                     head_start = 0;

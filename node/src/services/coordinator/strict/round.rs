@@ -81,12 +81,16 @@ impl Coordinator {
         acceptors.asks_all = self.needs_all_acceptors(request, key);
         self.admit_large_item(key, &acceptors.known, batch)?;
         // This node's copy predicts whether the commands change anything. If they do not, a read can decide them.
-        if self.apply_if_unchanged(key, &acceptors.known, batch).is_some()
-            && let Some(object) = acceptors.read().await
-            && let Some(results) = self.apply_if_unchanged(key, &object, batch)
-        {
-            self.watch_lease(key, &object);
-            return Ok(Chosen { object, results, replicas: acceptors.replicas });
+        if let Some(is_blocked) = self.apply_if_unchanged(key, &acceptors.known, batch).as_deref().map(is_any_blocked) {
+            if is_blocked && !self.trip_to_majority(request, key).is_zero() {
+                acceptors.announce_conflict();
+            }
+            if let Some(object) = acceptors.read().await
+                && let Some(results) = self.apply_if_unchanged(key, &object, batch)
+            {
+                self.watch_lease(key, &object);
+                return Ok(Chosen { object, results, replicas: acceptors.replicas });
+            }
         }
         self.counters.strict_rounds.add(1);
         let Some((ballot, highest)) = acceptors.prepare(&batch.full_disks).await else {
@@ -194,6 +198,10 @@ fn apply(register: &mut Register, command: &Command, ballot: Ballot) -> CommandR
             reply => CommandResult::Decided(Decision::Step(reply)),
         },
     }
+}
+
+fn is_any_blocked(results: &[CommandResult]) -> bool {
+    results.iter().any(|result| matches!(result, CommandResult::Blocked(_)))
 }
 
 fn doubt_about(register: &Register, command: &Command) -> Option<u64> {

@@ -30,7 +30,7 @@ pub(super) const MIN_PATIENCE: Duration = Duration::from_millis(100);
 
 /// A forwarded command takes three round trips, and may wait for two more of an earlier round.
 const ROUND_TRIPS: u32 = 5;
-/// A distant proposer that answers pings gets this many trips to its majority. That allows for a round that is overtaken,
+/// A distant proposer that answers pings gets this many trips to the farthest primary. That allows for a round that is overtaken,
 /// and for the pause after that round.
 const DISTANT_TRIPS: u32 = 16;
 /// A distant proposer gets this many trips even before a short deadline, because a second proposer would only overtake it.
@@ -135,7 +135,9 @@ impl Coordinator {
             Ok(admitted) => admitted,
             Err(overloaded) => return (Event::NothingDone, Err(overloaded)),
         };
-        let trip = self.trip_of_proposer(to, request, &propose.key);
+        // The command may wait for a transaction of any region. A node that has just started has confirmed no distance yet.
+        let primaries = request.ring.read().primaries_of(&propose.key);
+        let trip = primaries.iter().map(|node| self.cluster.distance_at_most(*node)).max().unwrap_or_default();
         let answer = if needs_output(&propose.command) {
             self.propose_while_alive(to, longest, request, propose).await
         } else if !trip.is_zero() {
@@ -156,18 +158,6 @@ impl Coordinator {
             (_, failed @ Err(RequestError::ReadQuorumNotMet { .. })) => (Event::Refused, failed),
             attempt => attempt,
         }
-    }
-
-    /// How long a trip of the proposer may take. A node that has just started has confirmed no distance yet.
-    fn trip_of_proposer(&self, proposer: NodeId, request: &Request, key: &ObjectKey) -> Duration {
-        let primaries = request.ring.read().primaries_of(key);
-        let distances = primaries.iter().map(|node| self.cluster.distance_at_most(*node));
-        let farthest = distances.max().unwrap_or_default();
-        if farthest.is_zero() {
-            return Duration::ZERO;
-        }
-        let confirmed = self.trip_to_majority(request, key);
-        if confirmed.is_zero() { farthest } else { confirmed.max(self.cluster.distance_at_most(proposer)) }
     }
 
     fn patience_for(&self, primary: NodeId, command: &Command) -> Duration {

@@ -1,0 +1,87 @@
+//! Transactions in a cluster whose three nodes are in three regions.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use starling_core::ids::NodeId;
+use starling_core::name::ObjectKey;
+use starling_core::transaction::{Action, AttemptId, Fate, Owner, Reply, Step};
+use starling_proto::call_within;
+use starling_proto::strict::{Command, Decision, Propose};
+use starling_storage::MemoryDisk;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    ATTEMPT, COMMITTED, add_one_within, connect_as_n2, find_key, key, new_id, owner, start, take_step, wait_for_all,
+};
+use crate::paused_clock::PausedClock;
+use crate::{RunningClock, Started, TestCluster, stop};
+
+const ROUND_TRIPS: [&str; 2] = ["80ms", "10ms,70ms,80ms"];
+/// The default timeout of requests.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_of_100_keys_commits_in_time_beside_transfers_from_three_of_them() {
+    let _clock = PausedClock::install();
+    for round_trips in ROUND_TRIPS {
+        let (_, members) = stretched(round_trips).await;
+        for (trial, member) in members.iter().cycle().take(9).enumerate() {
+            let keys = Vec::from_iter((0..100).map(|number| key(&format!("{trial}-{number:02}"))));
+            let payers = Vec::from_iter(members.iter().zip([20, 50, 80].map(|number| keys[number].clone())));
+            let outcome = beside_transfers(&payers, add_one_within(member, &keys, DEADLINE)).await;
+            assert_eq!(outcome, Ok(COMMITTED), "trial {trial} at {round_trips}");
+        }
+        join_all(members.into_iter().map(stop)).await;
+    }
+}
+
+/// A transaction of n3 holds its intent for more than four trips of 70 ms, although n1 has a majority within 10 ms.
+#[tokio::test(start_paused = true)]
+async fn a_blocked_command_keeps_its_place_for_as_long_as_an_intent_of_the_farthest_region_lasts() {
+    let _clock = PausedClock::install();
+    let (cluster, members) = stretched("10ms,70ms,80ms").await;
+    let held = find_key(&members[0], "a", |primaries| primaries[0] == NodeId(1));
+    let peer = connect_as_n2(&cluster).await;
+    take_step(&peer, &held, Step::Hold(owner(key("home")))).await;
+
+    let next = Owner { attempt: AttemptId { nonce: 2, ..ATTEMPT }, ..owner(key("home")) };
+    let prepare = Step::Prepare { owner: next, request: new_id(), action: Action::default() };
+    let propose = Propose { key: held.clone(), command: Command::Step { step: Box::new(prepare), may_wait: true } };
+    let resolve = async {
+        sleep(Duration::from_millis(5 * 70)).await;
+        take_step(&peer, &held, Step::Resolve { attempt: ATTEMPT, fate: Fate::Discard }).await
+    };
+    let (waited, _) = tokio::join!(peer.strict_propose(call_within(DEADLINE), propose.into()), resolve);
+    let decision = waited.unwrap().body.unwrap().decision;
+    assert!(matches!(decision, Decision::Step(Reply::Prepared(_))), "{decision:?}");
+}
+
+/// Starts the nodes, and waits until they have measured their distances.
+async fn stretched(round_trips: &'static str) -> (TestCluster, Vec<Started>) {
+    let wall = Arc::new(RunningClock(Instant::now()));
+    let cluster = TestCluster { round_trips: Some(round_trips), wall: Some(wall), ..TestCluster::default() };
+    let members = start(&cluster, &[(); 3].map(|()| MemoryDisk::default())).await;
+    wait_for_all(&members, |member| member.node.cluster.round_trips().len() == 2).await;
+    (cluster, members)
+}
+
+/// Runs `work` while each member sends one transfer after another from its key.
+async fn beside_transfers<T>(payers: &[(&Started, ObjectKey)], work: impl Future<Output = T>) -> T {
+    let is_done = Cell::new(false);
+    let pay = async |(member, from): &(&Started, ObjectKey)| {
+        let keys = [from.clone(), key(&format!("payee of {:?}", from.key()))];
+        while !is_done.get() {
+            assert_eq!(add_one_within(member, &keys, DEADLINE).await, Ok(COMMITTED));
+        }
+    };
+    let work = async {
+        sleep(Duration::from_secs(1)).await;
+        let result = work.await;
+        is_done.set(true);
+        result
+    };
+    tokio::join!(work, join_all(payers.iter().map(pay))).0
+}
