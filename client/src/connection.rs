@@ -19,11 +19,11 @@ use starling_proto::liveness::{Liveness, SILENCE, Watched, WhenIdle};
 use starling_proto::network::{ByteStream, Network, dial};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// Longest time to open a connection.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a connection that may be dead gets to answer before a second connection is opened.
+/// How long a connection that may be dead gets to answer a ping, beyond its round trip.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 /// An open connection. Two connections to one address are different values (`Arc::ptr_eq`), so a broken one is not
@@ -50,6 +50,12 @@ impl OpenConnection {
 
     pub fn has_transferred_within(&self, time: Duration) -> bool {
         self.liveness.has_transferred_within(time)
+    }
+
+    /// Asks the node for a sign of life.
+    pub async fn ping(&self, limit: Duration) {
+        let _permit = self.in_flight.acquire().await;
+        drop(self.layout(call_within(limit), NoOptions {}).await);
     }
 
     /// Waits for an answer until `until`. Time that the connection spends transferring long messages extends the wait,
@@ -155,9 +161,11 @@ impl ConnectionPool {
         address: &str,
         cluster: Option<ClusterId>,
         doubtful: &Connection,
+        round_trip: Duration,
     ) -> Option<Connection> {
         let asked = Instant::now();
-        sleep(HEAD_START).await;
+        let limit = HEAD_START + round_trip;
+        drop(timeout(limit, doubtful.ping(limit)).await);
         let slot = self.slot(address);
         let _guard = slot.dialling.lock().await;
         match slot.get() {

@@ -1,19 +1,11 @@
 //! Sends requests to nodes.
 //!
-//! A request for a key goes to the primaries of the key, the nearest one first, and then to its fallbacks. Other requests
-//! go to any member. `health.rs` remembers which nodes are distant, slow or have failed, and `recovery.rs` finds out when
-//! a node is back. `retry.rs` decides when another node is tried and when the request fails. Requests that are safe to
-//! repeat also go to a second node if the first one is late (`hedge.rs`). `refresh.rs` keeps the map of the cluster up to
-//! date, and `bulk/` sends many requests in one call.
-//! While the members cannot be reached, requests go to the seeds (`seeds.rs`).
-//!
-//! An attempt has one timeout for both dialling and the answer; the transfer of long messages does not count. The call
-//! itself carries the deadline of the whole request, so a slow node may still finish the write. The retry then finds
-//! that write, and does not write again. A write that waits for other regions is the exception: its call carries the
-//! deadline of the attempt.
-//!
-//! Close to the deadline, an attempt stays with a node that has sent anything meanwhile. The answer may be on its way from
-//! a distant node, and a retry would have to do the same work in less time.
+//! A request for a key goes to the primaries of the key, the nearest one first, and then to its fallbacks. Other
+//! requests go to any member. `send.rs` makes one attempt. `health.rs` remembers which nodes are distant, slow or have
+//! failed, and `recovery.rs` finds out when a node is back. `retry.rs` decides when another node is tried and when the
+//! request fails. Requests that are safe to repeat also go to a second node if the first one is late (`hedge.rs`).
+//! `refresh.rs` keeps the map of the cluster up to date, and `bulk/` sends many requests in one call. While the members
+//! cannot be reached, requests go to the seeds (`seeds.rs`).
 //!
 //! Rare steps are boxed, because the future of each request is as large as its largest step.
 
@@ -25,9 +17,9 @@ mod race;
 mod recovery;
 mod refresh;
 mod seeds;
+mod send;
 mod waiting;
 
-use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -37,7 +29,6 @@ use starling_core::ids::ClusterId;
 use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
 use starling_core::options::NoOptions;
-use starling_proto::calls::{not_understood, undecodable_answer};
 use starling_proto::data::RequestError;
 use starling_proto::hello::{HelloError, HelloRefused};
 use starling_proto::lead_timer::LeadTimer;
@@ -45,14 +36,13 @@ use starling_proto::network::Network;
 use starling_proto::trace::Trace;
 use starling_proto::{CallContext, MAX_TIMEOUT, RpcError, call_within, deadline_in};
 
-use crate::attempt::{AttemptError, PENALTY, classify, classify_denial, is_unreached_primary, overloaded};
+use crate::attempt::AttemptError;
 use crate::cluster_map::ClusterMap;
 use crate::connection::{Connection, ConnectionPool, lock};
-use crate::denial::{NoAnswer, denial_of, has_login_ended, no_secure_connection};
+use crate::denial::{NoAnswer, has_login_ended};
 use crate::error::{ClientError, Error, invalid};
 use crate::first_answer::first_answer;
 use crate::retry::{Access, Retry, RetryBudget, Step};
-use crate::router::distance::measure_distance;
 use crate::router::health::Nodes;
 pub(crate) use crate::router::hedge::Hedging;
 use crate::router::hedge::{Ended, Plan};
@@ -90,10 +80,6 @@ impl RequestContext {
     fn call(&self, until: Instant) -> CallContext {
         let deadline = if self.waits_for_regions { until } else { self.deadline };
         self.trace.call_within(deadline.saturating_duration_since(Instant::now()))
-    }
-
-    fn is_too_late_for_retry(&self, at: Instant) -> bool {
-        self.deadline.saturating_duration_since(at) < self.patience / 2
     }
 }
 
@@ -318,168 +304,6 @@ impl Router {
         tokio::time::sleep_until(until.into()).await;
     }
 
-    async fn attempt<T, F>(
-        self: &Arc<Self>,
-        request: &RequestContext,
-        address: &str,
-        live_since: Option<Instant>,
-        until: Instant,
-        call: &impl Fn(Connection, CallContext) -> F,
-    ) -> Result<T, AttemptError>
-    where
-        F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
-    {
-        let began = Instant::now();
-        lock(&self.nodes).begin_trial(address, began);
-        let connection = match self.pool.established(address) {
-            Some(connection) => connection,
-            None => Box::pin(self.dial(address, until)).await?,
-        };
-        let call_over = |connection: Connection| async move {
-            let _permit = connection.in_flight.acquire().await;
-            call(Arc::clone(&connection), request.call(until)).await
-        };
-        let is_doubtful = live_since.is_some_and(|then| !connection.has_answered_since(then.into()));
-        let answer = async {
-            if !is_doubtful {
-                return call_over(Arc::clone(&connection)).await;
-            }
-            let again = async {
-                match self.pool.another(address, self.cluster(), &connection).await {
-                    Some(other) => call_over(other).await,
-                    None => std::future::pending().await,
-                }
-            };
-            // Sending over both connections is safe, because a node recognises a duplicate write.
-            tokio::select! {
-                Ok(answer) = Box::pin(call_over(Arc::clone(&connection))) => Ok(answer),
-                answer = Box::pin(again) => answer,
-            }
-        };
-        let mut answer = pin!(answer);
-        let is_alive = || connection.has_answered_since(began.into());
-        let mut ended = connection.wait_for(&mut answer, until.into(), request.deadline.into()).await;
-        let stays = ended.is_err() && request.is_too_late_for_retry(until) && is_alive();
-        let until = if stays { request.deadline } else { until };
-        if stays {
-            ended = connection.wait_for(answer, until.into(), until.into()).await;
-        }
-        // A live node has not failed if an earlier attempt has left it too little time.
-        let no_answer = |at: Instant| {
-            let error = AttemptError::Unknown(no_answer_within(at.saturating_duration_since(began)));
-            let is_cut_short = live_since.is_some() && until == request.deadline;
-            if is_cut_short && is_alive() { error } else { self.node_failed(address, error) }
-        };
-        match ended {
-            Ok(Ok(Ok(answer))) => {
-                self.note_answer(request, address, began, &connection);
-                self.check_layout_in_background(address, &connection);
-                Ok(answer)
-            }
-            Ok(Ok(Err(error))) => Err(Box::pin(self.request_failed(error, address, request.deadline)).await),
-            Ok(Err(error)) => Err(self.call_failed(error, address, &connection, || no_answer(until))),
-            Err(at) => Err(no_answer(at.into())),
-        }
-    }
-
-    fn note_answer(self: &Arc<Self>, request: &RequestContext, address: &str, sent: Instant, connection: &Connection) {
-        let (mut nodes, now) = (lock(&self.nodes), Instant::now());
-        nodes.answered(address);
-        nodes.note_call(address, sent, now);
-        if matches!(request.target, Target::Coordinator(_)) {
-            nodes.note_write(address, sent, now);
-        }
-        if nodes.begin_pings(address) {
-            tokio::spawn(measure_distance(Arc::downgrade(self), address.to_owned(), Arc::downgrade(connection)));
-        }
-    }
-
-    async fn dial(&self, address: &str, until: Instant) -> Result<Connection, AttemptError> {
-        let connection = self.pool.get(address, self.cluster());
-        let error = match tokio::time::timeout_at(until.into(), connection).await {
-            Ok(Ok(connection)) => return Ok(connection),
-            Ok(Err(error @ HelloError::Unreachable(_))) => AttemptError::Unreachable(error.to_string()),
-            // Do not mark the node as failed: it is healthy, and a probe would only cause another failed login.
-            Ok(Err(HelloError::Denied(denied))) => {
-                return Err(match NoAnswer::of_denied(&denied) {
-                    NoAnswer::Denied(error) => AttemptError::Final(error.into()),
-                    NoAnswer::NotYet(reason) | NoAnswer::Failed(reason) => {
-                        self.avoid(address, PENALTY);
-                        AttemptError::NotDone(reason)
-                    }
-                });
-            }
-            Ok(Err(error)) if error.is_denied() => AttemptError::Insecure(no_secure_connection(&error, address)),
-            Ok(Err(error)) => AttemptError::NotDone(error.to_string()),
-            Err(_elapsed) => AttemptError::NotDone("could not be reached in time".to_owned()),
-        };
-        Err(self.node_failed(address, error))
-    }
-
-    /// Handles an error that the node returned.
-    async fn request_failed(&self, error: RequestError, address: &str, deadline: Instant) -> AttemptError {
-        self.disconnect_seed_on_error(&error, address);
-        self.refresh_for_new_replicas(&error, deadline).await;
-        let unreached_primaries = self.unreached_primaries(&error);
-        let (mut error, avoid_for) = classify(error, address);
-        if let AttemptError::MissedQuorum { unreached, .. } = &mut error {
-            *unreached = unreached_primaries;
-        }
-        self.note_refusal(address, avoid_for);
-        error
-    }
-
-    /// Handles a call that failed in the RPC layer, without an answer from the node's service.
-    fn call_failed(
-        &self,
-        error: RpcError,
-        address: &str,
-        connection: &Connection,
-        no_answer: impl Fn() -> AttemptError,
-    ) -> AttemptError {
-        if let Some(denied) = denial_of(&error) {
-            let (error, avoid_for) = classify_denial(&denied);
-            if matches!(error, AttemptError::LoginEnded(_)) {
-                self.pool.remove(address, connection);
-            }
-            self.note_refusal(address, avoid_for);
-            return error;
-        }
-        // During an upgrade, another node may understand the request.
-        if let Some(reason) = not_understood(&error) {
-            self.note_refusal(address, None);
-            return AttemptError::Fault(Error::unsupported(format!("{address}: {reason}")));
-        }
-        // The node and the connection are healthy, so other requests keep using them.
-        if let Some(reason) = undecodable_answer(&error) {
-            self.note_refusal(address, None);
-            return AttemptError::Unknown(reason);
-        }
-        match error {
-            // The only other error of a server is that there are too many concurrent calls.
-            RpcError::Server(_) => {
-                self.avoid(address, PENALTY);
-                overloaded(PENALTY).0
-            }
-            RpcError::DeadlineExceeded => no_answer(),
-            // The message could not be encoded. Nothing was sent, and the connection is still good.
-            RpcError::Send(_) => AttemptError::NotDone(error.to_string()),
-            RpcError::Shutdown | RpcError::Channel(_) => {
-                let error = AttemptError::Unknown(error.to_string());
-                // If the connection has already been replaced, the node is reachable and does not count as failed.
-                if self.pool.remove(address, connection) { self.node_failed(address, error) } else { error }
-            }
-        }
-    }
-
-    /// The addresses of the primaries from which a coordinator got no answer.
-    fn unreached_primaries(&self, error: &RequestError) -> Vec<String> {
-        let map = self.map.load();
-        let unreached = error.replicas().iter().filter(|report| is_unreached_primary(report));
-        let members = unreached.filter_map(|report| map.layout().member(report.node));
-        members.map(|member| map.address(member)).collect()
-    }
-
     /// The nodes for a round, the best one first.
     fn candidates(self: &Arc<Self>, target: &Target) -> Vec<String> {
         let addresses = self.ranked(target);
@@ -568,21 +392,4 @@ async fn fetch_layout(
     }
     let answer = answer.map_err(|error| NoAnswer::of_call(&error))?;
     answer.map(|reply| reply.body).map_err(|error| NoAnswer::Failed(error.to_string()))
-}
-
-/// The reason for a timeout. If the deadline left hardly any time, the text does not blame the node.
-fn no_answer_within(time: Duration) -> String {
-    const ENOUGH: Duration = Duration::from_millis(100);
-    if time < ENOUGH { format!("had only {time:.0?} to answer") } else { format!("did not answer within {time:.0?}") }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_timeout_is_reported_with_its_length() {
-        assert_eq!(no_answer_within(Duration::from_secs(2)), "did not answer within 2s");
-        assert_eq!(no_answer_within(Duration::from_micros(3_100)), "had only 3ms to answer");
-    }
 }

@@ -50,11 +50,14 @@ pub(super) struct Finish {
 
 impl Outcome {
     pub fn of<T>(result: &Result<T, AttemptError>) -> Outcome {
-        match result {
-            Ok(_) => Outcome::Success,
-            Err(AttemptError::Final(error)) if error.is_verdict() => Outcome::Verdict,
-            Err(error) if error.may_have_written() => Outcome::Unknown,
-            Err(_) => Outcome::NothingDone,
+        result.as_ref().map_or_else(Outcome::of_error, |_| Outcome::Success)
+    }
+
+    pub fn of_error(error: &AttemptError) -> Outcome {
+        match error {
+            AttemptError::Final(error) if error.is_verdict() => Outcome::Verdict,
+            error if error.may_have_written() => Outcome::Unknown,
+            _ => Outcome::NothingDone,
         }
     }
 }

@@ -5,11 +5,10 @@
 
 use std::time::{Duration, Instant};
 
-use starling_core::options::NoOptions;
-use starling_proto::call_within;
 use tokio::time::{sleep, timeout};
 
-use super::{Router, no_answer_within};
+use super::Router;
+use super::send::no_answer_within;
 use crate::attempt::AttemptError;
 
 /// If the client itself was paused, the answers are in its sockets. It gets this time to read them.
@@ -79,7 +78,6 @@ impl Router {
     /// Never ends if there is no connection yet.
     async fn ping(&self, address: &str, limit: Duration) {
         let Some(open) = self.pool.established(address) else { return std::future::pending().await };
-        let _permit = open.in_flight.acquire().await;
-        drop(open.layout(call_within(limit), NoOptions {}).await);
+        open.ping(limit).await;
     }
 }

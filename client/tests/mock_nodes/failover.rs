@@ -1,17 +1,19 @@
 //! How the client reacts to nodes that fail in different ways.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use starling_client::{Bucket, Client, ClientError, ClientOptions};
+use starling_client::{Bucket, Client, ClientError, ClientOptions, ErrorKind};
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::name::ObjectKey;
 use starling_proto::build_id;
 use starling_proto::control::{ClusterView, PeerView};
+use starling_proto::data::RequestError;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, oneshot};
 
+use crate::bulk::Call;
 use crate::node::{Behaviour, MockNode, layout, listener, member, view};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,9 +41,17 @@ async fn cluster_behind<const NODES: usize>(
     firewall: Arc<Notify>,
     behaviours: [Behaviour; NODES],
 ) -> (Client, Vec<String>) {
+    let node = |place: usize, node| MockNode { behaviour: behaviours[place], forgotten: Arc::clone(&firewall), ..node };
+    let (seed, addresses) = start(NODES, node).await;
+    (connect(seed).await, addresses)
+}
+
+/// Starts nodes that `adapt` has changed, by their place in the preference list of `k`. Returns a seed, and the nodes'
+/// addresses in that order.
+async fn start(nodes: usize, adapt: impl Fn(usize, MockNode) -> MockNode) -> (String, Vec<String>) {
     let mut listeners = BTreeMap::new();
     let mut members = Vec::new();
-    for number in 1..=NODES as u64 {
+    for number in 1..=nodes as u64 {
         let (listener, address) = listener().await;
         listeners.insert(NodeId(number), listener);
         members.push(member(number, address));
@@ -51,15 +61,14 @@ async fn cluster_behind<const NODES: usize>(
     let list = layout.preference_list(&key);
     let order: Vec<NodeId> = list.primaries().iter().chain(list.fallbacks()).copied().collect();
     let addresses: Vec<String> = order.iter().map(|node| layout.member(*node).unwrap().address.clone()).collect();
-    let healthy = MockNode { forgotten: firewall, ..MockNode::new(view(layout)) };
-    for (node, behaviour) in order.iter().zip(behaviours) {
-        let node = (MockNode { behaviour, ..healthy.clone() }, listeners.remove(node).unwrap());
-        tokio::spawn(node.0.serve(node.1));
+    let healthy = MockNode::new(view(layout));
+    for (place, node) in order.iter().enumerate() {
+        tokio::spawn(adapt(place, healthy.clone()).serve(listeners.remove(node).unwrap()));
     }
     // The seed is not a member, so the client can always get the layout.
     let (listener, seed) = listener().await;
     tokio::spawn(healthy.serve(listener));
-    (connect(seed).await, addresses)
+    (seed, addresses)
 }
 
 #[tokio::test]
@@ -102,6 +111,36 @@ async fn the_hedge_of_a_strict_request_replaces_its_connection_if_the_first_one_
     bucket.get("k").timeout(Duration::from_millis(950)).await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_of_a_hedge_that_was_sent_over_two_connections_leaves_the_outcome_unknown() {
+    let firewall = Arc::new(Notify::new());
+    let hedged = Arc::new(OnceLock::new());
+    let node = |place, node| {
+        let hedged = Arc::clone(&hedged);
+        let script = move |call: Call| {
+            if call.ids.is_empty() {
+                return Some(Ok(vec![Ok(())]));
+            }
+            // The first node answers only after the second copy of the hedge has arrived.
+            if place == 0 {
+                tokio::task::block_in_place(|| *hedged.wait());
+            }
+            hedged.get_or_init(|| ());
+            Some(Err(RequestError::Invalid("refused".to_owned())))
+        };
+        let forgotten = if place == 0 { Arc::default() } else { Arc::clone(&firewall) };
+        MockNode { script: Some(Arc::new(script)), forgotten, ..node }
+    };
+    let bucket = connect(start(2, node).await.0).await.strict("b").unwrap();
+    for key in 0..100 {
+        bucket.get(format!("k{key}")).await.unwrap();
+    }
+    firewall.notify_waiters();
+    let result = bucket.put("k", "v").send().await;
+    hedged.get_or_init(|| ());
+    assert_eq!(result.unwrap_err().kind(), ErrorKind::OutcomeUnknown);
+}
+
 /// The nodes that get a conditional put before its deadline, if no node answers it.
 async fn nodes_tried(bucket: &Bucket, timeout: Duration) -> Vec<String> {
     match bucket.put("k", "v").if_absent().timeout(timeout).await.unwrap_err() {
@@ -114,6 +153,14 @@ async fn nodes_tried(bucket: &Bucket, timeout: Duration) -> Vec<String> {
 async fn a_request_stays_with_a_live_node_if_a_retry_would_have_little_time() {
     let (bucket, addresses) = cluster_of([Behaviour::IsSilent; 2]).await;
     assert_eq!(nodes_tried(&bucket, Duration::from_secs(1)).await, addresses[..1]);
+}
+
+/// The node answers one ping after half a second, and then sends nothing.
+#[tokio::test]
+async fn a_request_leaves_a_node_whose_last_sign_of_life_is_old() {
+    let (seed, addresses) = start(2, |_, node| MockNode { behaviour: Behaviour::IsSilent, ..node }).await;
+    let client = Client::builder([seed]).patience(Duration::from_secs(5)).connect().await.unwrap();
+    assert_eq!(nodes_tried(&client.bucket("b").unwrap(), Duration::from_secs(7)).await, addresses);
 }
 
 #[tokio::test]

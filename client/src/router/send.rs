@@ -1,0 +1,231 @@
+//! Makes one attempt: sends a request to one node, and classifies the failure if there is one.
+//!
+//! An attempt has one timeout for both dialling and the answer; the transfer of long messages does not count. The call
+//! itself carries the deadline of the whole request, so a slow node may still finish the write. The retry then finds
+//! that write, and does not write again. A write that waits for other regions is the exception: its call carries the
+//! deadline of the attempt.
+//!
+//! Close to the deadline, an attempt stays with a node that has recently sent anything. The answer may be on its way from
+//! a distant node, and a retry would have to do the same work in less time.
+//!
+//! If the connection may have died silently, the attempt sends a second copy of the request over a new connection.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use starling_proto::calls::{not_understood, undecodable_answer};
+use starling_proto::data::RequestError;
+use starling_proto::hello::HelloError;
+use starling_proto::{CallContext, RpcError};
+
+use super::distance::measure_distance;
+use super::race::Outcome;
+use super::{RequestContext, Router, Target};
+use crate::attempt::{AttemptError, PENALTY, classify, classify_denial, is_unreached_primary, overloaded};
+use crate::connection::{Connection, lock};
+use crate::denial::{NoAnswer, denial_of, no_secure_connection};
+use crate::error::Error;
+use crate::retry::Access;
+
+impl Router {
+    pub(super) async fn attempt<T, F>(
+        self: &Arc<Self>,
+        request: &RequestContext,
+        address: &str,
+        live_since: Option<Instant>,
+        until: Instant,
+        call: &impl Fn(Connection, CallContext) -> F,
+    ) -> Result<T, AttemptError>
+    where
+        F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
+    {
+        let began = Instant::now();
+        lock(&self.nodes).begin_trial(address, began);
+        let connection = match self.pool.established(address) {
+            Some(connection) => connection,
+            None => Box::pin(self.dial(address, until)).await?,
+        };
+        let call_over = |connection: Connection| async move {
+            let _permit = connection.in_flight.acquire().await;
+            call(Arc::clone(&connection), request.call(until)).await
+        };
+        let is_doubtful = live_since.is_some_and(|then| !connection.has_answered_since(then.into()));
+        let has_two_copies = AtomicBool::new(false);
+        let answer = async {
+            if !is_doubtful {
+                return call_over(Arc::clone(&connection)).await;
+            }
+            let again = async {
+                let round_trip = lock(&self.nodes).round_trip(address);
+                let Some(other) = self.pool.another(address, self.cluster(), &connection, round_trip).await else {
+                    return std::future::pending().await;
+                };
+                has_two_copies.store(true, Ordering::Relaxed);
+                call_over(other).await
+            };
+            // Sending over both connections is safe, because a node recognises a duplicate write.
+            tokio::select! {
+                Ok(answer) = Box::pin(call_over(Arc::clone(&connection))) => Ok(answer),
+                answer = Box::pin(again) => answer,
+            }
+        };
+        let mut answer = pin!(answer);
+        let mut ended = connection.wait_for(&mut answer, until.into(), request.deadline.into()).await;
+        let stays = ended.is_err() && request.stays_with(&connection, until);
+        let until = if stays { request.deadline } else { until };
+        if stays {
+            ended = connection.wait_for(answer, until.into(), until.into()).await;
+        }
+        // A live node has not failed if an earlier attempt has left it too little time.
+        let no_answer = |at: Instant| {
+            let error = AttemptError::Unknown(no_answer_within(at.saturating_duration_since(began)));
+            let is_cut_short = live_since.is_some() && until == request.deadline;
+            if is_cut_short && connection.has_answered_since(began.into()) {
+                error
+            } else {
+                self.node_failed(address, error)
+            }
+        };
+        let error = match ended {
+            Ok(Ok(Ok(answer))) => {
+                self.note_answer(request, address, began, &connection);
+                self.check_layout_in_background(address, &connection);
+                return Ok(answer);
+            }
+            Ok(Ok(Err(error))) => Box::pin(self.request_failed(error, address, request.deadline)).await,
+            Ok(Err(error)) => self.call_failed(error, address, &connection, || no_answer(until)),
+            Err(at) => no_answer(at.into()),
+        };
+        let may_still_write = request.access != Access::Read && has_two_copies.load(Ordering::Relaxed);
+        if may_still_write && Outcome::of_error(&error) == Outcome::NothingDone {
+            return Err(AttemptError::Unknown("refused one of two copies of the request".to_owned()));
+        }
+        Err(error)
+    }
+
+    fn note_answer(self: &Arc<Self>, request: &RequestContext, address: &str, sent: Instant, connection: &Connection) {
+        let (mut nodes, now) = (lock(&self.nodes), Instant::now());
+        nodes.answered(address);
+        nodes.note_call(address, sent, now);
+        if matches!(request.target, Target::Coordinator(_)) {
+            nodes.note_write(address, sent, now);
+        }
+        if nodes.begin_pings(address) {
+            tokio::spawn(measure_distance(Arc::downgrade(self), address.to_owned(), Arc::downgrade(connection)));
+        }
+    }
+
+    async fn dial(&self, address: &str, until: Instant) -> Result<Connection, AttemptError> {
+        let connection = self.pool.get(address, self.cluster());
+        let error = match tokio::time::timeout_at(until.into(), connection).await {
+            Ok(Ok(connection)) => return Ok(connection),
+            Ok(Err(error @ HelloError::Unreachable(_))) => AttemptError::Unreachable(error.to_string()),
+            // Do not mark the node as failed: it is healthy, and a probe would only cause another failed login.
+            Ok(Err(HelloError::Denied(denied))) => {
+                return Err(match NoAnswer::of_denied(&denied) {
+                    NoAnswer::Denied(error) => AttemptError::Final(error.into()),
+                    NoAnswer::NotYet(reason) | NoAnswer::Failed(reason) => {
+                        self.avoid(address, PENALTY);
+                        AttemptError::NotDone(reason)
+                    }
+                });
+            }
+            Ok(Err(error)) if error.is_denied() => AttemptError::Insecure(no_secure_connection(&error, address)),
+            Ok(Err(error)) => AttemptError::NotDone(error.to_string()),
+            Err(_elapsed) => AttemptError::NotDone("could not be reached in time".to_owned()),
+        };
+        Err(self.node_failed(address, error))
+    }
+
+    /// Handles an error that the node returned.
+    pub(super) async fn request_failed(&self, error: RequestError, address: &str, deadline: Instant) -> AttemptError {
+        self.disconnect_seed_on_error(&error, address);
+        self.refresh_for_new_replicas(&error, deadline).await;
+        let unreached_primaries = self.unreached_primaries(&error);
+        let (mut error, avoid_for) = classify(error, address);
+        if let AttemptError::MissedQuorum { unreached, .. } = &mut error {
+            *unreached = unreached_primaries;
+        }
+        self.note_refusal(address, avoid_for);
+        error
+    }
+
+    /// Handles a call that failed in the RPC layer, without an answer from the node's service.
+    fn call_failed(
+        &self,
+        error: RpcError,
+        address: &str,
+        connection: &Connection,
+        no_answer: impl Fn() -> AttemptError,
+    ) -> AttemptError {
+        if let Some(denied) = denial_of(&error) {
+            let (error, avoid_for) = classify_denial(&denied);
+            if matches!(error, AttemptError::LoginEnded(_)) {
+                self.pool.remove(address, connection);
+            }
+            self.note_refusal(address, avoid_for);
+            return error;
+        }
+        // During an upgrade, another node may understand the request.
+        if let Some(reason) = not_understood(&error) {
+            self.note_refusal(address, None);
+            return AttemptError::Fault(Error::unsupported(format!("{address}: {reason}")));
+        }
+        // The node and the connection are healthy, so other requests keep using them.
+        if let Some(reason) = undecodable_answer(&error) {
+            self.note_refusal(address, None);
+            return AttemptError::Unknown(reason);
+        }
+        match error {
+            // The only other error of a server is that there are too many concurrent calls.
+            RpcError::Server(_) => {
+                self.avoid(address, PENALTY);
+                overloaded(PENALTY).0
+            }
+            RpcError::DeadlineExceeded => no_answer(),
+            // The message could not be encoded. Nothing was sent, and the connection is still good.
+            RpcError::Send(_) => AttemptError::NotDone(error.to_string()),
+            RpcError::Shutdown | RpcError::Channel(_) => {
+                let error = AttemptError::Unknown(error.to_string());
+                // If the connection has already been replaced, the node is reachable and does not count as failed.
+                if self.pool.remove(address, connection) { self.node_failed(address, error) } else { error }
+            }
+        }
+    }
+
+    /// The addresses of the primaries from which a coordinator got no answer.
+    fn unreached_primaries(&self, error: &RequestError) -> Vec<String> {
+        let map = self.map.load();
+        let unreached = error.replicas().iter().filter(|report| is_unreached_primary(report));
+        let members = unreached.filter_map(|report| map.layout().member(report.node));
+        members.map(|member| map.address(member)).collect()
+    }
+}
+
+impl RequestContext {
+    /// Whether an attempt whose patience has ended at `end` waits until the deadline.
+    fn stays_with(&self, connection: &Connection, end: Instant) -> bool {
+        let half = self.patience / 2;
+        let is_alive = end.checked_sub(half).is_some_and(|then| connection.has_answered_since(then.into()));
+        is_alive && self.deadline.saturating_duration_since(end) < half
+    }
+}
+
+/// The reason for a timeout. If the deadline left hardly any time, the text does not blame the node.
+pub(super) fn no_answer_within(time: Duration) -> String {
+    const ENOUGH: Duration = Duration::from_millis(100);
+    if time < ENOUGH { format!("had only {time:.0?} to answer") } else { format!("did not answer within {time:.0?}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_is_reported_with_its_length() {
+        assert_eq!(no_answer_within(Duration::from_secs(2)), "did not answer within 2s");
+        assert_eq!(no_answer_within(Duration::from_micros(3_100)), "had only 3ms to answer");
+    }
+}
