@@ -208,11 +208,16 @@ fn copies_in(primaries: &[NodeId]) -> ReplicaCount {
 
 /// A node that is slower than the fastest by more than this factor is asked last.
 const FAR_SLOWER: u32 = 4;
+/// The latency of a healthy distant node varies by its distance divided by this number.
+const NOISE: u32 = 8;
 
 /// Moves nodes that are much slower than the fastest node to the end, and keeps the order of the other nodes. Each node
 /// is given with its usual latency. Without this, several requests in a row would wait for the same slow node.
-pub fn move_slow_ones_last<T>(nodes: &mut [(T, Duration)]) {
-    let far_longer = nodes.iter().map(|(_, usual)| *usual).min().unwrap_or_default() * FAR_SLOWER;
+///
+/// Only the time beyond the distance of the `nearest` node is compared, because distance would hide a slow node.
+pub fn move_slow_ones_last<T>(nodes: &mut [(T, Duration)], nearest: Duration) {
+    let fastest = nodes.iter().map(|(_, usual)| *usual).min().unwrap_or_default();
+    let far_longer = nearest + fastest.saturating_sub(nearest).max(nearest / NOISE) * FAR_SLOWER;
     nodes.sort_by_key(|(_, usual)| *usual > far_longer);
 }
 
@@ -268,7 +273,7 @@ mod tests {
     fn a_node_that_is_much_slower_than_the_fastest_is_asked_last() {
         let order = |usual: [u64; 3]| {
             let mut nodes: Vec<_> = (1..).zip(usual.map(Duration::from_millis)).collect();
-            move_slow_ones_last(&mut nodes);
+            move_slow_ones_last(&mut nodes, Duration::ZERO);
             nodes.into_iter().map(|(node, _)| node).collect::<Vec<_>>()
         };
         assert_eq!(
@@ -278,5 +283,15 @@ mod tests {
         );
         assert_eq!(order([700, 50, 60]), [2, 3, 1]);
         assert_eq!(order([700, 700, 700]), [1, 2, 3]);
+    }
+
+    #[test]
+    fn distance_does_not_hide_a_slow_node() {
+        let first = |usual: [u64; 2]| {
+            let mut nodes: Vec<_> = (1..).zip(usual.map(Duration::from_millis)).collect();
+            move_slow_ones_last(&mut nodes, Duration::from_millis(80));
+            nodes[0].0
+        };
+        assert_eq!([[300, 84], [110, 81], [300, 200]].map(first), [2, 1, 1]);
     }
 }

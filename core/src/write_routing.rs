@@ -65,7 +65,7 @@ impl RoutingPlan {
             (None, true) => available.into_iter().chain(unavailable).collect(),
             (None, false) => {
                 let mut order: Vec<_> = available.iter().map(|primary| (*primary, primary.slow_after)).collect();
-                move_slow_ones_last(&mut order);
+                move_slow_ones_last(&mut order, Duration::ZERO);
                 order.into_iter().map(|(primary, _)| primary).chain(unavailable).collect()
             }
         }

@@ -111,7 +111,8 @@ impl Coordinator {
             (link, usual)
         };
         let mut links: Vec<(Arc<Link>, Duration)> = links.map(with_latency).collect();
-        move_slow_ones_last(&mut links);
+        let nearest = links.first().map_or(Duration::ZERO, |(link, _)| link.distance());
+        move_slow_ones_last(&mut links, nearest);
         // The full reads find out when a silent peer is back.
         let now = Instant::now();
         links.sort_by_key(|(link, _)| link.reads.silence().is_silent(now));
