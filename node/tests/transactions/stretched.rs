@@ -1,15 +1,19 @@
-//! Transactions in a cluster whose three nodes are in three regions.
+//! Transactions and conditional writes in a cluster whose three nodes are in three regions.
 
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use starling_core::condition::Condition;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
+use starling_core::object::Value;
 use starling_core::transaction::{Action, AttemptId, Fate, Owner, Reply, Step};
-use starling_proto::call_within;
+use starling_proto::data::{PutRequest, RequestError};
 use starling_proto::strict::{Command, Decision, Propose};
+use starling_proto::trace::Trace;
+use starling_proto::{call_within, deadline_in};
 use starling_storage::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
@@ -57,6 +61,25 @@ async fn a_blocked_command_keeps_its_place_for_as_long_as_an_intent_of_the_farth
     let (waited, _) = tokio::join!(peer.strict_propose(call_within(DEADLINE), propose.into()), resolve);
     let decision = waited.unwrap().body.unwrap().decision;
     assert!(matches!(decision, Decision::Step(Reply::Prepared(_))), "{decision:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_conditional_write_waits_for_a_distant_primary_for_more_than_half_of_its_time() {
+    let _clock = PausedClock::install();
+    let (_, members) = stretched("80ms").await;
+    let cart = ObjectKey::new("carts".parse().unwrap(), "alice").unwrap();
+    let first = members[0].node.cluster.store.ring().unwrap().read().primaries_of(&cart)[0];
+    let coordinator = &members.iter().find(|member| member.node.cluster.id() != first).unwrap().node.coordinator;
+    let create = async |limit| {
+        let put = PutRequest::new(cart.clone(), Value::live("apples".into()), new_id());
+        let request = coordinator.request(Trace::random(), deadline_in(limit)).unwrap();
+        Arc::clone(coordinator).put(request, PutRequest { condition: Some(Condition::Absent), ..put }, None).await
+    };
+    create(DEADLINE).await.unwrap();
+    let began = Instant::now();
+    create(DEADLINE).await.unwrap_err();
+    let refusal = create(began.elapsed() * 3 / 2).await.unwrap_err();
+    assert!(matches!(refusal, RequestError::ConditionNotMet(_)), "{refusal}");
 }
 
 /// Starts the nodes, and waits until they have measured their distances.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::join;
 use starling_core::ids::NodeId;
 use starling_core::report::Failure;
 use starling_core::silence::time_to_replicate;
@@ -11,9 +12,13 @@ use starling_proto::data::PutRequest;
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
 use starling_proto::silence::confirmed;
+use tokio::time::sleep;
 
 use crate::services::coordinator::route::{Attempt, Forwarded, attempt_of_primary};
 use crate::services::coordinator::{Coordinator, Request};
+
+/// A distant primary needs up to this many round trips for a write that reads first.
+const DISTANT_TRIPS: u32 = 8;
 
 impl Coordinator {
     /// `next` is the primary that would get the write after `to`.
@@ -31,7 +36,18 @@ impl Coordinator {
             Err(overloaded) => return (Event::NothingDone, Err(overloaded)),
         };
         let call = |client: Arc<PeerClient>, context| async move { client.forward(context, put.clone().into()).await };
-        let answer = self.call_primary(to, patience, request, Forwarded::One, call);
+        let longest = self.longest_wait_for(to, patience, request, put);
+        let answer = self.call_primary(to, longest, request, Forwarded::One, call);
+        if longest > patience
+            && let Some(link) = self.cluster.links.get(to, Class::Peer)
+        {
+            let answer = tokio::select! {
+                biased;
+                answer = answer => answer,
+                _ = Box::pin(join(sleep(patience), link.until_silent(link.slow_after()))) => Err(Failure::NoAnswer),
+            };
+            return attempt_of_primary(to, answer);
+        }
         let Some(link) = self.cluster.links.get(to, Class::Peer).filter(|link| put.is_movable() && link.is_connected())
         else {
             return attempt_of_primary(to, answer.await);
@@ -54,6 +70,15 @@ impl Coordinator {
             Err(_) => {}
         }
         attempt_of_primary(to, answer)
+    }
+
+    /// Close to the deadline, a conditional write or an update outwaits its `patience` for a distant primary that answers
+    /// pings. A second coordinator could only report an unknown outcome, or let a concurrent write through.
+    fn longest_wait_for(&self, primary: NodeId, patience: Duration, request: &Request, put: &PutRequest) -> Duration {
+        if put.condition.is_none() && put.options.update.is_none() {
+            return patience;
+        }
+        patience.max(request.time_left().min(DISTANT_TRIPS * self.cluster.distance_to(primary)))
     }
 
     /// Whether a movable write should try this primary last. A trial write would delay its client, so a silent primary
