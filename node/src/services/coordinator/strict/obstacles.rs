@@ -213,10 +213,10 @@ impl Coordinator {
             let Decision::Blocked { obstacle, was_proposed } = &decided.decision else { return Ok(decided) };
             route.note_blocked(*was_proposed);
             self.proposer.note_contended(&route.propose.key);
-            let trip = self.trip_to_majority(request, &route.propose.key);
-            let reserve = time_to_withdraw(trip);
+            let reserve = time_to_withdraw(self.trip_to_majority(request, &route.propose.key));
             // Across regions, a command has already outlasted a usual intent when it is first answered as blocked.
-            let is_lasting = last_blocker.replace(obstacle.attempt()) == Some(obstacle.attempt()) || !trip.is_zero();
+            let is_stretched = !self.trip_to_all(request, &route.propose.key).is_zero();
+            let is_lasting = last_blocker.replace(obstacle.attempt()) == Some(obstacle.attempt()) || is_stretched;
             if route.propose.command.may_wait() && is_lasting {
                 let shorter =
                     Request { deadline: request.deadline - reserve.min(request.time_left()), ..request.clone() };

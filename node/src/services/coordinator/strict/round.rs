@@ -82,7 +82,7 @@ impl Coordinator {
         self.admit_large_item(key, &acceptors.known, batch)?;
         // This node's copy predicts whether the commands change anything. If they do not, a read can decide them.
         if let Some(is_blocked) = self.apply_if_unchanged(key, &acceptors.known, batch).as_deref().map(is_any_blocked) {
-            if is_blocked && !self.trip_to_majority(request, key).is_zero() {
+            if is_blocked && !self.trip_to_all(request, key).is_zero() {
                 acceptors.announce_conflict();
             }
             if let Some(object) = acceptors.read().await

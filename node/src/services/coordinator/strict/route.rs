@@ -30,8 +30,8 @@ pub(super) const MIN_PATIENCE: Duration = Duration::from_millis(100);
 
 /// A forwarded command takes three round trips, and may wait for two more of an earlier round.
 const ROUND_TRIPS: u32 = 5;
-/// A distant proposer that answers pings gets this many trips to the farthest primary. That allows for a round that is overtaken,
-/// and for the pause after that round.
+/// A distant proposer that answers pings gets this many trips to the farthest primary. That allows for a round that is
+/// overtaken, and for the pause after that round.
 const DISTANT_TRIPS: u32 = 16;
 /// A distant proposer gets this many trips even before a short deadline, because a second proposer would only overtake it.
 const LEAST_DISTANT_TRIPS: u32 = 10;
