@@ -30,9 +30,10 @@ impl Coordinator {
         get: GetRequest,
         quorum: Quorum,
         mut admitted: Admitted,
+        fast_read_took: Duration,
     ) -> Result<Answer, RequestError> {
         let task = Task::begin(self, request, get.key.clone(), |link| &link.reads)?;
-        let plan = task.read_plan(self, &get, quorum).map_err(invalid)?;
+        let plan = task.read_plan(self, &get, quorum, fast_read_took).map_err(invalid)?;
         self.counters.reads_coordinated.add(1);
         let ((reply, answer), coordinator) = (oneshot::channel(), Arc::clone(self));
         // The request holds its admission until the last repair has ended.
@@ -54,7 +55,13 @@ impl Coordinator {
 }
 
 impl Task {
-    fn read_plan(&self, coordinator: &Coordinator, get: &GetRequest, quorum: Quorum) -> Result<GetPlan, InvalidQuorum> {
+    fn read_plan(
+        &self,
+        coordinator: &Coordinator,
+        get: &GetRequest,
+        quorum: Quorum,
+        fast_read_took: Duration,
+    ) -> Result<GetPlan, InvalidQuorum> {
         let preference = self.request.ring.preference(&self.key);
         let repair_quorums = get.wait_for_repair.then(|| preference.repair_quorums(get.r, get.pr)).transpose()?;
         let (reads, primaries) = (preference.reads(), preference.primaries());
@@ -69,13 +76,14 @@ impl Task {
                 fallback.slow_after = Duration::ZERO;
             }
         }
-        // The read then also waits for the other primaries. That wait has begun already if a primary owes an answer, for
-        // example to the fast read.
+        // While primaries lack hinted writes, a read also waits for the other primaries. The time for which a primary has
+        // owed the fast read an answer counts towards that wait.
         let hinted = coordinator.hinted(reads);
         let mut primaries = self.candidates(&coordinator.cluster, &primaries.all());
         for primary in primaries.iter_mut().filter(|_| !hinted.is_empty()) {
             if let Some(link) = coordinator.cluster.links.get(primary.node, Class::Peer) {
-                primary.slow_after = primary.slow_after.saturating_sub(link.reads.silence().waited(self.begun));
+                let owed_for = link.reads.silence().waited(self.begun).min(fast_read_took);
+                primary.slow_after = primary.slow_after.saturating_sub(owed_for);
             }
         }
         Ok(GetPlan {

@@ -110,7 +110,8 @@ impl Coordinator {
                 answer
             }
             None => {
-                Box::pin(self.full_read(request.clone(), GetRequest { r, pr, ..get.clone() }, quorum, admitted)).await?
+                let get = GetRequest { r, pr, ..get.clone() };
+                Box::pin(self.full_read(request.clone(), get, quorum, admitted, began.elapsed())).await?
             }
         };
         self.admission.note_answered(began);

@@ -1,6 +1,7 @@
 //! Reads a key on which the replies of a step differ. Only these reads repair, so they also carry the epoch and the GC fence.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use starling_core::ids::NodeId;
@@ -28,7 +29,7 @@ impl RangeRead<'_> {
         let fallbacks = named.iter().filter(|copy| !copy.is_primary).map(|copy| copy.node).collect();
         let hinted = self.read_copies(&key, fallbacks).await?;
         // A fast read might not ask the replica that needs the repair.
-        let answer = node.full_read(request.clone(), get, quorum, node.admission.admit(0)?).await?;
+        let answer = node.full_read(request.clone(), get, quorum, node.admission.admit(0)?, Duration::ZERO).await?;
         let mut answer = node.found(request, quorum, answer)?.answer;
         answer.object.merge(&hinted);
         let merged = Fingerprint::of(answer.object.clock());
