@@ -9,8 +9,7 @@ use super::until_doctor_says;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_follows_a_ring_change_of_distant_nodes_of_the_previous_release() {
     let Some(previous_release) = previous_release() else { return };
-    let mut cluster = Cluster::builder(4).program(previous_release).start().await;
-    cluster.set_build(None);
+    let mut cluster = Cluster::builder(3).program(previous_release).start().await;
     cluster.set_flags(&["--chaos", "--chaos-round-trip", "80ms"]);
     cluster.stop(1);
     cluster.restart(1).await;
@@ -19,7 +18,7 @@ async fn a_node_follows_a_ring_change_of_distant_nodes_of_the_previous_release()
     carts.put("alice", "apples").await.unwrap();
 
     cluster.pause(1);
-    let version = cluster.change(2, vec![Change::Leave(Cluster::name(4))]).await;
+    let version = cluster.change(2, vec![Change::Weigh { name: Cluster::name(3), weight: 2 }]).await;
     cluster.resume(1);
     cluster.wait_settled(1, version).await;
     assert_eq!(texts(&carts.get("alice").await.unwrap()), ["apples"]);
