@@ -1,8 +1,9 @@
 //! Waits for the [transactions](starling_core::transaction) that block a command, and finishes abandoned ones.
 //!
 //! A proposer answers a blocked command after a short time, and this node sends the command again. If the same intent
-//! still blocks it, this node asks the intent's coordinator whether the attempt is running. Across regions, it asks after
-//! the first answer. So a slow transaction is not aborted, and a dead coordinator causes only a short wait.
+//! still blocks it, this node asks the intent's coordinator whether the attempt is running. So a slow transaction is not
+//! aborted, and a dead coordinator causes only a short wait. Across regions, this node asks after the first answer
+//! already, but then aborts the attempt only if its coordinator is silent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,6 +37,15 @@ const BYTES_PER_ITEM_STEP: u64 = 2 << 20;
 /// Asked each time a command is blocked. With false, the command stops waiting, as at its deadline.
 type IsWanted<'a> = &'a (dyn Fn() -> bool + Sync);
 
+/// What a coordinator says about one of its attempts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Activity {
+    Running,
+    Ended,
+    /// It does not answer in time. Aborting a running attempt is safe.
+    Unknown,
+}
+
 /// Keeps other requests from aborting an attempt of this node, until this guard is dropped.
 pub struct Running<'a> {
     node: &'a Coordinator,
@@ -43,7 +53,7 @@ pub struct Running<'a> {
 }
 
 impl Coordinator {
-    pub(crate) fn note_running(&self, attempt: AttemptId) -> Running<'_> {
+    pub fn note_running(&self, attempt: AttemptId) -> Running<'_> {
         lock(&self.proposer.running).insert(attempt);
         Running { node: self, attempt }
     }
@@ -165,8 +175,18 @@ impl Coordinator {
         key: &ObjectKey,
         obstacle: Obstacle,
     ) -> Result<(), RequestError> {
+        self.remove_unless(request, key, obstacle, &[Activity::Running]).await
+    }
+
+    async fn remove_unless(
+        self: &Arc<Self>,
+        request: &Request,
+        key: &ObjectKey,
+        obstacle: Obstacle,
+        spared: &[Activity],
+    ) -> Result<(), RequestError> {
         if let Obstacle::Intent(owner) = &obstacle
-            && self.is_running(request, owner).await
+            && spared.contains(&self.activity_of(request, owner).await)
         {
             return Ok(());
         }
@@ -216,11 +236,15 @@ impl Coordinator {
             let reserve = time_to_withdraw(self.trip_to_majority(request, &route.propose.key));
             // Across regions, a command has already outlasted a usual intent when it is first answered as blocked.
             let is_stretched = !self.trip_to_all(request, &route.propose.key).is_zero();
-            let is_lasting = last_blocker.replace(obstacle.attempt()) == Some(obstacle.attempt()) || is_stretched;
-            if route.propose.command.may_wait() && is_lasting {
+            let is_lasting = last_blocker.replace(obstacle.attempt()) == Some(obstacle.attempt());
+            if route.propose.command.may_wait() && (is_lasting || is_stretched) {
+                // An attempt that has just ended has probably resolved its intent. A needless abort would restart the
+                // older attempts with the same home.
+                let spared: &[_] =
+                    if is_lasting { &[Activity::Running] } else { &[Activity::Running, Activity::Ended] };
                 let shorter =
                     Request { deadline: request.deadline - reserve.min(request.time_left()), ..request.clone() };
-                match Box::pin(self.remove_if_abandoned(&shorter, &route.propose.key, (**obstacle).clone())).await {
+                match Box::pin(self.remove_unless(&shorter, &route.propose.key, (**obstacle).clone(), spared)).await {
                     // Waiting would not help, because only an operator can reopen the partition of the intent's home.
                     Err(RequestError::Other(error)) if error.kind == PARTITION_CLOSED && !route.is_in_doubt => {
                         return Err(RequestError::Other(error));
@@ -234,20 +258,23 @@ impl Coordinator {
         }
     }
 
-    /// False if the attempt's coordinator does not answer in time. Aborting a running attempt is safe.
-    async fn is_running(&self, request: &Request, &Owner { attempt, coordinator, .. }: &Owner) -> bool {
+    async fn activity_of(&self, request: &Request, &Owner { attempt, coordinator, .. }: &Owner) -> Activity {
+        let known = |is_running| if is_running { Activity::Running } else { Activity::Ended };
         if coordinator == self.cluster.id() {
-            return self.is_coordinating(attempt);
+            return known(self.is_coordinating(attempt));
         }
-        let Some(link) = self.cluster.links.get(coordinator, Class::Peer) else { return false };
+        let Some(link) = self.cluster.links.get(coordinator, Class::Peer) else { return Activity::Unknown };
         let patience = link.slow_after().max(MIN_PATIENCE);
         // A distant peer that works on a forwarded command sends nothing until its first ping has returned.
         if link.is_unanswered_for(patience + 3 * link.distance()) {
-            return false;
+            return Activity::Unknown;
         }
         let ask =
             |client: Arc<PeerClient>, context| async move { client.is_coordinating(context, attempt.into()).await };
-        matches!(link.call(request.trace, patience.min(request.time_left()), ask).await, Ok(Ok(true)))
+        match link.call(request.trace, patience.min(request.time_left()), ask).await {
+            Ok(Ok(is_running)) => known(is_running),
+            Ok(Err(_)) | Err(_) => Activity::Unknown,
+        }
     }
 }
 
