@@ -229,7 +229,7 @@ impl Peer {
         async move {
             self.check_cluster().map_err(RequestError::Refused)?;
             let step = self.step("coordinate", &context);
-            let request = self.node.coordinator.request(step.trace(), context.deadline)?;
+            let request = self.node.coordinator.forwarded_by(self.from, step.trace(), context.deadline)?;
             let written = Arc::clone(&self.node.coordinator).put_forwarded(request, put).await;
             step.end_with(&written);
             written
@@ -291,7 +291,7 @@ impl Peer {
         async move {
             self.check_cluster().map_err(RequestError::Refused)?;
             let step = self.step("coordinate", &context);
-            let request = self.node.coordinator.request(step.trace(), context.deadline)?;
+            let request = self.node.coordinator.forwarded_by(self.from, step.trace(), context.deadline)?;
             let written = Arc::clone(&self.node.coordinator).put_many_forwarded(request, puts).await;
             step.end_with(&written);
             written

@@ -63,23 +63,52 @@ async fn a_blocked_command_keeps_its_place_for_as_long_as_an_intent_of_the_farth
     assert!(matches!(decision, Decision::Step(Reply::Prepared(_))), "{decision:?}");
 }
 
+/// The attempt ends at a different moment in each trial. In some, that is while the blocked answer is on its way.
 #[tokio::test(start_paused = true)]
-async fn a_conditional_write_waits_for_a_distant_primary_for_more_than_half_of_its_time() {
+async fn an_attempt_that_resolves_its_own_intent_is_not_aborted() {
+    let _clock = PausedClock::install();
+    let (cluster, members) = stretched("80ms").await;
+    let peer = connect_as_n2(&cluster).await;
+    for ends_after in (400..900).step_by(20) {
+        let held = find_key(&members[0], &ends_after.to_string(), |primaries| primaries[0] == NodeId(1));
+        let running = members[1].node.coordinator.note_running(ATTEMPT);
+        take_step(&peer, &held, Step::Hold(owner(key("home")))).await;
+        let end = async {
+            sleep(Duration::from_millis(ends_after)).await;
+            take_step(&peer, &held, Step::Resolve { attempt: ATTEMPT, fate: Fate::Discard }).await;
+            drop(running);
+        };
+        let put = PutRequest::new(held.clone(), Value::live("apples".into()), new_id());
+        tokio::join!(put_within(&members[2], put, DEADLINE), end).0.unwrap();
+    }
+    let fate = take_step(&peer, &key("home"), Step::Inquire { attempt: ATTEMPT, key: key("any") }).await;
+    assert_eq!(fate, Reply::Fate(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_conditional_write_across_regions_can_use_more_than_half_of_its_time() {
     let _clock = PausedClock::install();
     let (_, members) = stretched("80ms").await;
-    let cart = ObjectKey::new("carts".parse().unwrap(), "alice").unwrap();
-    let first = members[0].node.cluster.store.ring().unwrap().read().primaries_of(&cart)[0];
-    let coordinator = &members.iter().find(|member| member.node.cluster.id() != first).unwrap().node.coordinator;
-    let create = async |limit| {
-        let put = PutRequest::new(cart.clone(), Value::live("apples".into()), new_id());
-        let request = coordinator.request(Trace::random(), deadline_in(limit)).unwrap();
-        Arc::clone(coordinator).put(request, PutRequest { condition: Some(Condition::Absent), ..put }, None).await
+    let ring = members[0].node.cluster.store.ring().unwrap();
+    let carts = (0..).map(|number| ObjectKey::new("carts".parse().unwrap(), format!("{number}")).unwrap());
+    let carts = Vec::from_iter(carts.filter(|cart| ring.read().primaries_of(cart)[0] == NodeId(1)).take(3));
+    let create = async |cart: &ObjectKey, limit| {
+        let (put, began) = (PutRequest::new(cart.clone(), Value::live("apples".into()), new_id()), Instant::now());
+        let result = put_within(&members[1], PutRequest { condition: Some(Condition::Absent), ..put }, limit).await;
+        (result, began.elapsed())
     };
-    create(DEADLINE).await.unwrap();
-    let began = Instant::now();
-    create(DEADLINE).await.unwrap_err();
-    let refusal = create(began.elapsed() * 3 / 2).await.unwrap_err();
+    create(&carts[0], DEADLINE).await.0.unwrap();
+    let (_, usual) = create(&carts[1], DEADLINE).await;
+    create(&carts[2], usual * 3 / 2).await.0.unwrap();
+
+    let (_, usual) = create(&carts[0], DEADLINE).await;
+    let refusal = create(&carts[0], usual * 3 / 2).await.0.unwrap_err();
     assert!(matches!(refusal, RequestError::ConditionNotMet(_)), "{refusal}");
+}
+
+async fn put_within(Started { node, .. }: &Started, put: PutRequest, limit: Duration) -> Result<(), RequestError> {
+    let request = node.coordinator.request(Trace::random(), deadline_in(limit)).unwrap();
+    Arc::clone(&node.coordinator).put(request, put, None).await.map(drop)
 }
 
 /// Starts the nodes, and waits until they have measured their distances.

@@ -143,3 +143,8 @@ fn a_backup_need_not_have_a_write_that_was_lost_with_a_majority_of_its_disks() {
     assert!(passes(&["--backups", "--seed=50956"]));
     assert!(passes(&["--backups", "--seed=60141"]));
 }
+
+#[test]
+fn the_refusal_of_a_distant_primary_arrives_before_the_deadline() {
+    assert!(passes(&["--stretched", "--seed=304748"]));
+}

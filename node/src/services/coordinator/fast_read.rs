@@ -68,8 +68,10 @@ impl Coordinator {
         }
         let primaries = request.ring.read().primaries_of(&get.key);
         let Some(peers) = self.peers_to_ask(&primaries, quorum) else { return Ok(None) };
-        // Wait for at most half of the remaining time, and leave the other half for a full read.
-        let patience = self.patience_with(&peers).min(request.time_left() / 2);
+        // Leave half of the remaining time for a full read, unless the peers are too distant for that half.
+        let left = request.time_left();
+        let has_time_for_both = peers.iter().all(|link| link.distance() <= left / 2);
+        let patience = self.patience_with(&peers).min(if has_time_for_both { left / 2 } else { left });
         let replies = try_join_all(peers.iter().map(|link| self.read_from(link, request, get, patience)));
         let own = tokio::time::timeout(patience, self.read_own_copy(request, get, admitted));
         let own = async { own.await.unwrap_or(Err(NoReply)) };

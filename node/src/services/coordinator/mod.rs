@@ -175,6 +175,13 @@ impl Coordinator {
         Ok(Request { ring, fences: self.cluster.store.fences(), deadline, trace })
     }
 
+    /// Begins a write that `peer` has forwarded. The usual margin before the deadline is too short for a distant peer.
+    pub(crate) fn forwarded_by(&self, peer: NodeId, trace: Trace, deadline: Instant) -> Result<Request, NotServing> {
+        let request = self.request(trace, deadline)?;
+        let margin = (self.cluster.distance_to(peer) * 9 / 8).min(request.time_left() / 2);
+        Ok(Request { deadline: request.deadline.min(deadline - margin), ..request })
+    }
+
     /// Prepares a retry of a request that failed because a replica has a newer ring, or has ended a newer GC round. Waits
     /// until this node has caught up. None if the request is not worth repeating.
     async fn retry_by_newer_ring(&self, request: &Request, error: Option<&RequestError>) -> Option<Request> {
