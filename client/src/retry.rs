@@ -242,6 +242,11 @@ impl Retry {
         self.round.waiting.pop_front().filter(|_| !fault::is_on(Fault::NeverRetry))
     }
 
+    /// Moves these nodes to the start of this round.
+    pub fn try_first(&mut self, is_preferred: impl Fn(&str) -> bool) {
+        self.round.waiting.make_contiguous().sort_by_key(|waiting| !is_preferred(waiting));
+    }
+
     /// Moves a node to the end of this round, because it has already got a hedge.
     pub fn try_last(&mut self, address: &str) {
         self.round.waiting.make_contiguous().sort_by_key(|waiting| waiting == address);

@@ -273,7 +273,14 @@ impl Router {
             };
             match result {
                 Ok(answer) => return Ok(Reply { answer, via: address, uncertain: retry.uncertain() }),
-                Err(error) => self.note_failure(&mut retry, &request.target, address, error),
+                Err(error) => {
+                    // Any node can coordinate a read, and a dial of a frozen node could use up the remaining time.
+                    if request.access == Access::Read && matches!(error, AttemptError::Unknown(_)) {
+                        let is_avoided = |other: &str| lock(&self.nodes).avoids(other, now);
+                        retry.try_first(|other| self.pool.established(other).is_some() && !is_avoided(other));
+                    }
+                    self.note_failure(&mut retry, &request.target, address, error);
+                }
             }
         }
     }

@@ -5,8 +5,8 @@
 //! that write, and does not write again. A write that waits for other regions is the exception: its call carries the
 //! deadline of the attempt.
 //!
-//! Close to the deadline, an attempt stays with a node that has recently sent anything. The answer may be on its way from
-//! a distant node, and a retry would have to do the same work in less time.
+//! Close to the deadline, an attempt pings its node, and stays with the node if it is alive. The answer may be on its way
+//! from a distant node, and a retry would have to do the same work in less time.
 //!
 //! If the connection may have died silently, the attempt sends a second copy of the request over a new connection.
 
@@ -72,8 +72,14 @@ impl Router {
             }
         };
         let mut answer = pin!(answer);
-        let mut ended = connection.wait_for(&mut answer, until.into(), request.deadline.into()).await;
-        let stays = ended.is_err() && request.stays_with(&connection, until);
+        let check = request.last_check_before(until);
+        let mut ended = connection.wait_for(&mut answer, check.unwrap_or(until).into(), request.deadline.into()).await;
+        if check.is_some() && ended.is_err() {
+            let (pinged, limit) = (Arc::clone(&connection), request.patience);
+            tokio::spawn(async move { pinged.ping(limit).await });
+            ended = connection.wait_for(&mut answer, until.into(), request.deadline.into()).await;
+        }
+        let stays = ended.is_err() && check.is_some_and(|then| connection.has_answered_since(then.into()));
         let until = if stays { request.deadline } else { until };
         if stays {
             ended = connection.wait_for(answer, until.into(), until.into()).await;
@@ -205,11 +211,10 @@ impl Router {
 }
 
 impl RequestContext {
-    /// Whether an attempt whose patience has ended at `end` waits until the deadline.
-    fn stays_with(&self, connection: &Connection, end: Instant) -> bool {
+    /// When to check that the node is alive, if the patience ends at `end`. None unless a retry would have little time.
+    fn last_check_before(&self, end: Instant) -> Option<Instant> {
         let half = self.patience / 2;
-        let is_alive = end.checked_sub(half).is_some_and(|then| connection.has_answered_since(then.into()));
-        is_alive && self.deadline.saturating_duration_since(end) < half
+        end.checked_sub(half).filter(|_| end < self.deadline && self.deadline - end < half)
     }
 }
 

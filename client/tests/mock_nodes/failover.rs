@@ -155,12 +155,19 @@ async fn a_request_stays_with_a_live_node_if_a_retry_would_have_little_time() {
     assert_eq!(nodes_tried(&bucket, Duration::from_secs(1)).await, addresses[..1]);
 }
 
-/// The node answers one ping after half a second, and then sends nothing.
+/// The node answers a ping after half a second, and its connection dies later.
 #[tokio::test]
 async fn a_request_leaves_a_node_whose_last_sign_of_life_is_old() {
-    let (seed, addresses) = start(2, |_, node| MockNode { behaviour: Behaviour::IsSilent, ..node }).await;
-    let client = Client::builder([seed]).patience(Duration::from_secs(5)).connect().await.unwrap();
-    assert_eq!(nodes_tried(&client.bucket("b").unwrap(), Duration::from_secs(7)).await, addresses);
+    let firewall = Arc::new(Notify::new());
+    let node = |_, node| MockNode { behaviour: Behaviour::IsSilent, forgotten: Arc::clone(&firewall), ..node };
+    let (seed, addresses) = start(2, node).await;
+    let client = Client::builder([seed]).patience(Duration::from_secs(6)).connect().await.unwrap();
+    let cut = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        firewall.notify_waiters();
+    };
+    let bucket = client.bucket("b").unwrap();
+    assert_eq!(tokio::join!(nodes_tried(&bucket, Duration::from_secs(8)), cut).0, addresses);
 }
 
 #[tokio::test]

@@ -148,3 +148,14 @@ fn a_backup_need_not_have_a_write_that_was_lost_with_a_majority_of_its_disks() {
 fn the_refusal_of_a_distant_primary_arrives_before_the_deadline() {
     assert!(passes(&["--stretched", "--seed=304748"]));
 }
+
+#[test]
+fn a_new_client_waits_for_an_answer_that_is_on_its_way_from_another_region() {
+    assert!(passes(&["--stretched", "--seed=305652"]));
+    assert!(passes(&["--stretched", "--seed=305938"]));
+}
+
+#[test]
+fn the_retry_of_a_read_goes_to_a_connected_node_before_it_dials_a_frozen_one() {
+    assert!(passes(&["--stretched", "--seed=305946"]));
+}
