@@ -192,8 +192,13 @@ impl State {
             return;
         }
         self.to_wake.extend(connection.take_wakers(side));
-        if power == Power::On {
-            self.send_reset(id, side.other());
+        let peer = connection.host(side.other());
+        match power {
+            Power::On => self.send_reset(id, side.other()),
+            // The peer's keepalive probes find out.
+            Power::Off => {
+                self.schedule(time::now() + TCP_USER_TIMEOUT, (peer, peer), Packet::TimedOut(id, side.other()))
+            }
         }
     }
 

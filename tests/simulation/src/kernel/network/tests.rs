@@ -189,6 +189,17 @@ fn a_silenced_connection_says_nothing_until_tcp_gives_it_up() {
 }
 
 #[test]
+fn tcp_gives_up_an_idle_connection_whose_peer_has_lost_power() {
+    let (mut hosts, received) = TwoHosts::amid_transfer();
+    hosts.sender.pause();
+    hosts.network.power_off(SENDER);
+    hosts.run_for(Duration::from_secs(5));
+    let before = text(&received);
+    hosts.run_for(Duration::from_secs(20));
+    assert_eq!(text(&received), format!("{before} connection reset"));
+}
+
+#[test]
 fn delayed_data_arrives_after_its_sender_has_closed_the_connection() {
     let (mut hosts, received) = TwoHosts::amid_transfer();
     hosts.network.delay_connections(&BTreeSet::from([(SENDER, RECEIVER)]), Duration::from_secs(2));
