@@ -152,6 +152,10 @@ pub(crate) struct Retry {
     unanswered_since: Option<Instant>,
 }
 
+pub(crate) fn halfway(began: Instant, now: Instant) -> Instant {
+    began + now.saturating_duration_since(began) / 2
+}
+
 /// One pass over all nodes.
 #[derive(Default)]
 struct Round {
@@ -325,7 +329,9 @@ impl Retry {
         }
         let until = if self.round.single_node { self.deadline } else { self.deadline.min(now + self.patience) };
         self.attempted = Some(now);
-        Step::Try { address, live_since: self.unanswered_since, until }
+        // The connections may have died soon after the unanswered attempt began.
+        let live_since = self.unanswered_since.map(|began| halfway(began, now));
+        Step::Try { address, live_since, until }
     }
 
     fn pause(&mut self, now: Instant, jitter: f64) -> Step {

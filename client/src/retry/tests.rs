@@ -137,7 +137,7 @@ fn after_an_unanswered_attempt_connections_without_a_sign_of_life_are_doubtful()
     request.retry.failed("a:1".to_owned(), refused());
     let began = request.now;
     request.times_out();
-    assert_eq!(live_since(request.next()), Some(began));
+    assert_eq!(live_since(request.next()), Some(began + (request.now - began) / 2));
 }
 
 #[test]

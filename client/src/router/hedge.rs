@@ -21,7 +21,7 @@ use super::race::{Next, Outcome, Race};
 use super::{AttemptKind, RequestContext, Router};
 use crate::attempt::AttemptError;
 use crate::connection::lock;
-use crate::retry::{Access, Retry};
+use crate::retry::{Access, Retry, halfway};
 
 /// The shortest silence is the patience divided by this number: 30 ms by default. A coordinator needs less time to get
 /// past a silent replica, so it is not mistaken for the silent node.
@@ -99,7 +99,7 @@ impl Router {
             let limit = nodes.silence_mut(address, request.access, least).limit();
             nodes.debt.begin_request(limit) + time_to_replicate(bytes)
         };
-        let mut first = pin!(attempt(plan.clone()));
+        let (mut first, began) = (pin!(attempt(plan.clone())), Instant::now());
         let other = tokio::select! {
             biased;
             ended = &mut first => return ended,
@@ -108,8 +108,9 @@ impl Router {
         lock(&self.nodes).debt.note_hedge();
         retry.try_last(&other);
         let end_of_patience = || request.deadline.min(Instant::now() + request.patience);
+        let live_since = plan.live_since.or_else(|| self.doubt_after(address, began));
         let hedge =
-            Box::pin(attempt(Plan { address: other, until: end_of_patience(), kind: AttemptKind::Retry, ..plan }));
+            Box::pin(attempt(Plan { address: other, until: end_of_patience(), kind: AttemptKind::Retry, live_since }));
         let receipt = Box::pin(async {
             lock(&self.nodes).debt.note_hedge();
             let receipt = Plan { until: end_of_patience(), kind: AttemptKind::ReceiptOnly, ..plan.clone() };
@@ -168,16 +169,20 @@ impl Router {
         }
         let Some(other) = may_hedge.then(|| retry.take_next_node()).flatten() else { return first.await };
         *may_hedge = false;
-        // If the first connection has died silently, the others have probably died too.
-        let is_silent = self.pool.established(&address).is_some_and(|open| !open.has_answered_since(began.into()));
         let hedge = Box::pin(attempt(Plan {
             address: other,
             until: request.deadline.min(until + began.elapsed()),
             kind: AttemptKind::Retry,
-            live_since: live_since.or(is_silent.then_some(began)),
+            live_since: live_since.or_else(|| self.doubt_after(&address, began)),
         }));
         let overtaken = || self.note_overtaken(&address, |_, _| true);
         Box::pin(run_race(race, (first, hedge), delay, std::future::ready(true), overtaken, retry)).await
+    }
+
+    /// The [`Plan::live_since`] of a hedge. If the first connection has died silently, the others have probably died too.
+    fn doubt_after(&self, first: &str, began: Instant) -> Option<Instant> {
+        let since = halfway(began, Instant::now());
+        self.pool.established(first).filter(|open| !open.has_answered_since(since.into())).map(|_| since)
     }
 
     /// An attempt outlasts its patience only if its node answers pings.

@@ -159,3 +159,10 @@ fn a_new_client_waits_for_an_answer_that_is_on_its_way_from_another_region() {
 fn the_retry_of_a_read_goes_to_a_connected_node_before_it_dials_a_frozen_one() {
     assert!(passes(&["--stretched", "--seed=305946"]));
 }
+
+#[test]
+fn a_hedge_and_a_retry_replace_connections_that_have_died_together() {
+    for seed in ["--seed=306022", "--seed=306532", "--seed=306625", "--seed=306830"] {
+        assert!(passes(&["--stretched", seed]), "{seed}");
+    }
+}
