@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use crate::page::{heading, write_file};
 use crate::report::markdown;
 use crate::scenarios::Scenario::{self, Faults, Growth, Large, Peers, Queries, Ranges, Rebuild, Steady, Strict};
-use crate::scenarios::Scenario::{Tables, Transfers};
+use crate::scenarios::Scenario::{Stretched, Tables, Transfers};
 
 const HEADING: &str = "\n## Results\n";
 
@@ -24,6 +24,9 @@ const FROZEN: Names = ["3 nodes, Rust, frozen", "etcd, leader frozen", "", ""];
 const ADDS: Names = ["Starling, bounded adds", "etcd", "", "MongoDB"];
 const SNAPSHOTS: Names = ["Starling, snapshot and puts", "", "", ""];
 const ORDERED: Names = ["ordered", "", "", "MongoDB"];
+const READS: Names = ["read", "etcd read", "", ""];
+const WRITES: Names = ["write", "etcd write", "", ""];
+const TRANSFERS: Names = ["transfer", "etcd transfer", "", ""];
 const QUERIES: Names = ["Starling, ", "", "", "MongoDB, beside "];
 
 /// A line of the summary: its title, and where its figures are. That is a scenario, the position of a table in the
@@ -50,6 +53,10 @@ const LINES: &[Line] = &[
     Line("transfers among 100,000 accounts, per second", Transfers, 0, "{}", "transfers/s", ADDS),
     Line("transfers among 10 accounts, per second", Transfers, 1, "{}", "transfers/s", ADDS),
     Line("the same with a snapshot and puts", Transfers, 1, "{}", "transfers/s", SNAPSHOTS),
+    Line("three regions: a read, p50 in ms (trips)", Stretched, 0, "z2, 80 ms", "{}", READS),
+    Line("three regions: a write, p50 in ms (trips)", Stretched, 0, "z2, 80 ms", "{}", WRITES),
+    Line("three regions: a transfer, p50 in ms (trips)", Stretched, 0, "z2, 80 ms", "{}", TRANSFERS),
+    Line("pause of writes after a region freezes, ms", Stretched, 1, "frozen, 80ms", "{}", WRITES),
     Line("ranges of 10 documents, ops/s", Ranges, 0, "get, ascending, {}, without writes", "ops/s", ORDERED),
     Line("index queries on 3 nodes, ops/s", Queries, 0, "get, {}3 nodes, without writes", "ops/s", QUERIES),
     Line("index queries on 9 nodes, ops/s", Queries, 0, "get, {}9 nodes, without writes", "ops/s", QUERIES),
