@@ -6,6 +6,7 @@
 mod c5a66c9;
 mod c6244a5b;
 mod data_types;
+mod old_backup;
 #[path = "../fixtures/5c3b54d/client.rs"]
 #[expect(dead_code, reason = "the tests call `run`, not `main`")]
 mod program_of_5c3b54d;

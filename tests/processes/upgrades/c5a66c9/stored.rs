@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use starling_client::Client;
 use starling_client::watch::Event;
-use starling_tests::{Cluster, Starling, copy_directory, texts};
+use starling_tests::{Cluster, Starling, texts};
 
 use super::program::{check_mergeable, check_regional};
 use crate::regions::{drained, link};
+use crate::upgrades::old_backup::copy_as_recent;
 
 const CURSOR: &str = include_str!("../../../fixtures/c5a66c9/cursor.txt");
 const TOKEN: &str = include_str!("../../../fixtures/c5a66c9/token.txt");
@@ -63,7 +64,7 @@ async fn a_backup_restores_with_all_types_and_its_cluster_continues_it() {
     let eu = open("eu", 2).await;
     let starling = Starling::of(&eu);
     let backup = starling.home().join("backup");
-    copy_directory(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../fixtures/c5a66c9/backup"), &backup);
+    copy_as_recent(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../fixtures/c5a66c9/backup"), &backup);
     let target = backup.to_str().unwrap();
     check_restore(target, &["dates"]).await;
 

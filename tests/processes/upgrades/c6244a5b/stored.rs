@@ -13,6 +13,7 @@ use starling_tests::{Cluster, Starling, copy_directory, eventually, text, texts}
 use super::signature::signed_call;
 use crate::ranges::cli::Cli;
 use crate::tables;
+use crate::upgrades::old_backup::copy_as_recent;
 
 /// The counter's first TTL ends before this time, and its extended TTL ends afterwards.
 const YEAR_2124: WallTime = WallTime(4_860_000_000_000);
@@ -61,7 +62,7 @@ async fn a_backup_restores_with_its_indexes_and_its_table_and_its_cluster_contin
     let cluster = open().await;
     let starling = Starling::of(&cluster);
     let backup = starling.home().join("backup");
-    copy_directory(&fixture("backup"), &backup);
+    copy_as_recent(&fixture("backup"), &backup);
     let target = backup.to_str().unwrap();
     check_contents(&restore(target).await, &["ann/2", "ann/3", "ann/1"], 1).await;
 
