@@ -120,7 +120,7 @@ const KNOWN_SEEDS: [(Fault, u64); 59] = [
     (Fault::RangeIgnoresIntent, 7),
     (Fault::DeleteChangedObject, 3),
     (Fault::FullDiskRefusesResolve, 2),
-    (Fault::RepeatPrepareWithoutCut, 2),
+    (Fault::RepeatPrepareWithoutCut, 29),
     (Fault::TrustClosedCut, 6),
     (Fault::JoinEarlierCut, 3),
 ];
