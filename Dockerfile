@@ -26,7 +26,7 @@ HEALTHCHECK --interval=5s --timeout=5s --start-period=60s --retries=3 \
     CMD ["starling-node", "probe"]
 ENTRYPOINT ["starling-node"]
 
-FROM rust:1.95-slim-bookworm AS builder
+FROM rust:1.100-slim-bookworm AS builder
 RUN apt-get update \
     && apt-get install -y --no-install-recommends g++ make libclang-dev \
     && rm -rf /var/lib/apt/lists/*

@@ -29,10 +29,11 @@ mod report;
 mod shell;
 
 use std::env;
-use std::ffi::{c_int, c_long};
+use std::ffi::c_long;
 use std::process::ExitCode;
 
 use clap::Parser;
+use mimalloc::sys::{mi_option_purge_delay, mi_option_set_default};
 
 use crate::commands::lock::watchdog;
 use crate::dispatch::mistakes::{refuse, warn_of_months};
@@ -43,16 +44,9 @@ use crate::output::{Failure, Format, Out, listen_for_ctrl_c};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// `mi_option_purge_delay` in `mimalloc.h`: how long free memory is kept before it returns to the system.
-const PURGE_DELAY: c_int = 15;
-/// A backup fills buffers of several MiB for each file. With mimalloc's default of one second, a backup has three times as
-/// many page faults.
+/// A backup fills buffers of several MiB for each file. If mimalloc returns free memory after its default of one
+/// second, a backup has three times as many page faults.
 const BACKUP_PURGE_DELAY_MILLIS: c_long = 20_000;
-
-unsafe extern "C" {
-    // SAFETY: mimalloc is linked, and this function ignores unknown options. It is called before other threads exist.
-    safe fn mi_option_set_default(option: c_int, value: c_long);
-}
 
 fn main() -> ExitCode {
     starling_proto::set_commit(option_env!("STARLING_COMMIT"));
@@ -68,7 +62,8 @@ fn main() -> ExitCode {
         }
     };
     if matches!(&cli.command, Command::Backup(args) if !args.is_restore()) {
-        mi_option_set_default(PURGE_DELAY, BACKUP_PURGE_DELAY_MILLIS);
+        // SAFETY: no other thread exists yet.
+        unsafe { mi_option_set_default(mi_option_purge_delay, BACKUP_PURGE_DELAY_MILLIS) };
     }
     let out = Out::new(cli.global.output);
     warn_of_months(&words, &out);

@@ -38,7 +38,7 @@ pub struct Clock(
 );
 
 /// Most keys have had one or two coordinators. Their clocks need no allocation.
-type Counters = SmallVec<[(History, u64); 2]>;
+type Counters = SmallVec<(History, u64), 2>;
 
 #[derive(Deserialize)]
 struct UncheckedClock(#[serde(deserialize_with = "codec::short_list")] Counters);

@@ -7,7 +7,7 @@ use std::fmt;
 use bincode::Options;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use smallvec::{Array, SmallVec};
+use smallvec::SmallVec;
 
 /// Bytes that do not encode the expected type.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +47,7 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// Like [`encode`], without an allocation for a short result.
-pub(crate) fn encode_short<T: Serialize>(value: &T) -> SmallVec<[u8; 128]> {
+pub(crate) fn encode_short<T: Serialize>(value: &T) -> SmallVec<u8, 128> {
     let mut bytes = SmallVec::new();
     options().serialize_into(&mut bytes, value).expect("our types serialise without errors");
     bytes
@@ -62,23 +62,23 @@ pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8], limit: usize, what: &'sta
     options().with_limit(limit as u64).deserialize(bytes).map_err(|source| DecodeError { what, source })
 }
 
-/// Decodes a list, and allocates only for the items that are there. `SmallVec`'s own decoder reserves memory for any length
-/// that the input announces.
-pub(crate) fn short_list<'de, D, A>(deserializer: D) -> Result<SmallVec<A>, D::Error>
+/// Decodes a list, and allocates only for the items that are there. `SmallVec`'s own decoder reserves up to 1 MiB for the
+/// length that the input announces.
+pub(crate) fn short_list<'de, D, T, const N: usize>(deserializer: D) -> Result<SmallVec<T, N>, D::Error>
 where
     D: Deserializer<'de>,
-    A: Array<Item: Deserialize<'de>>,
+    T: Deserialize<'de>,
 {
-    struct Items<A: Array>(SmallVec<A>);
+    struct Items<T, const N: usize>(SmallVec<T, N>);
 
-    impl<'de, A: Array<Item: Deserialize<'de>>> Visitor<'de> for Items<A> {
-        type Value = SmallVec<A>;
+    impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for Items<T, N> {
+        type Value = SmallVec<T, N>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("a list")
         }
 
-        fn visit_seq<S: SeqAccess<'de>>(mut self, mut items: S) -> Result<SmallVec<A>, S::Error> {
+        fn visit_seq<S: SeqAccess<'de>>(mut self, mut items: S) -> Result<SmallVec<T, N>, S::Error> {
             while let Some(item) = items.next_element()? {
                 self.0.push(item);
             }

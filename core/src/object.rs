@@ -118,7 +118,7 @@ struct ObjectParts {
     clock: Clock,
     /// Ascending by dot. Most objects have exactly one sibling.
     #[serde(deserialize_with = "crate::codec::short_list")]
-    siblings: SmallVec<[Sibling; 1]>,
+    siblings: SmallVec<Sibling, 1>,
     requests: RequestRing,
 }
 

@@ -2,7 +2,6 @@
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
 use proptest::collection::btree_map;
 use proptest::prelude::*;
@@ -32,18 +31,18 @@ fn position(key: &ObjectKey) -> Position {
 }
 
 impl Tree for Held {
-    type Error = Infallible;
+    type Error = !;
 
-    fn sum(&self, branch: Branch) -> Result<Sum, Infallible> {
+    fn sum(&self, branch: Branch) -> Result<Sum, !> {
         let sums = self.keys(branch)?.into_iter().map(|(key, fingerprint)| Sum::of(&key, fingerprint));
         Ok(sums.fold(Sum::default(), Sum::plus))
     }
 
-    fn sums_below(&self, branch: Branch) -> Result<Vec<Sum>, Infallible> {
+    fn sums_below(&self, branch: Branch) -> Result<Vec<Sum>, !> {
         branch.children().into_iter().map(|child| self.sum(child)).collect()
     }
 
-    fn keys(&self, branch: Branch) -> Result<BTreeMap<ObjectKey, Fingerprint>, Infallible> {
+    fn keys(&self, branch: Branch) -> Result<BTreeMap<ObjectKey, Fingerprint>, !> {
         let inside = |key: &ObjectKey| branch.positions().contains(&position(key));
         Ok(self.0.iter().filter(|(key, _)| inside(key)).map(|(key, clock)| (key.clone(), *clock)).collect())
     }
@@ -61,7 +60,7 @@ struct Outcome {
     bytes: usize,
 }
 
-fn compare<T: Tree<Error = Infallible>>(asker: &T, asked: &T) -> Outcome {
+fn compare<T: Tree<Error = !>>(asker: &T, asked: &T) -> Outcome {
     let mut comparison = Comparison::of(Partition(0));
     let mut outcome = Outcome { found: Vec::new(), exchanges: 0, bytes: 0 };
     loop {
@@ -150,19 +149,19 @@ fn keys_are_sent_if_both_sides_have_few_or_the_branch_has_no_children() {
 struct Scanned<'a>(&'a Held, std::cell::RefCell<Vec<Branch>>);
 
 impl Tree for Scanned<'_> {
-    type Error = Infallible;
+    type Error = !;
 
-    fn sum(&self, branch: Branch) -> Result<Sum, Infallible> {
+    fn sum(&self, branch: Branch) -> Result<Sum, !> {
         self.1.borrow_mut().extend((branch.level() > CACHED_LEVEL).then_some(branch));
         self.0.sum(branch)
     }
 
-    fn sums_below(&self, branch: Branch) -> Result<Vec<Sum>, Infallible> {
+    fn sums_below(&self, branch: Branch) -> Result<Vec<Sum>, !> {
         self.1.borrow_mut().extend((branch.level() >= CACHED_LEVEL).then_some(branch));
         self.0.sums_below(branch)
     }
 
-    fn keys(&self, branch: Branch) -> Result<BTreeMap<ObjectKey, Fingerprint>, Infallible> {
+    fn keys(&self, branch: Branch) -> Result<BTreeMap<ObjectKey, Fingerprint>, !> {
         self.0.keys(branch)
     }
 }

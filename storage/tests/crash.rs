@@ -154,7 +154,7 @@ fn write_until_killed(store: &Store, writer: u64) {
     let before = store.get(&key("b", &counted)).unwrap();
     let highest = before.iter().flat_map(support::values).map(|value| value.parse::<u64>().unwrap()).max();
     let mut seen = before.map(|object| object.seen()).unwrap_or_default();
-    for number in highest.unwrap_or(0) + 1.. {
+    for number in highest.unwrap_or(0) + 1..u64::MAX {
         seen = write(store, &counted, number, &seen);
         let run = store.run().counter;
         write(store, &format!("own{writer}-{run}-{number}"), number, &CausalContext::default());

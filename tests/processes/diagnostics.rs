@@ -66,7 +66,7 @@ async fn the_doctor_finds_a_node_that_answers_few_requests() {
     let starling = Starling::of(&cluster);
     let carts = cluster.client().await.bucket("carts").unwrap();
     let load = tokio::spawn(async move {
-        for n in 0.. {
+        for n in 0..u64::MAX {
             // While a node is down, a request may fail.
             drop(carts.put(format!("k{n}"), "apples").await);
         }
@@ -161,7 +161,7 @@ async fn node_top_shows_current_reads_and_writes() {
     let starling = Starling::of(&cluster);
     let carts = cluster.client().await.bucket("carts").unwrap();
     let load = tokio::spawn(async move {
-        for n in 0.. {
+        for n in 0..u64::MAX {
             carts.put(format!("k{n}"), "apples").await.unwrap();
             carts.get(format!("k{n}")).await.unwrap();
         }

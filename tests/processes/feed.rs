@@ -71,7 +71,7 @@ async fn keep_copy(watch: Watch, copy: Arc<Mutex<Contents>>) {
 
 /// Each round writes a new key, so that no later event hides a lost one. It also replaces or deletes an older key.
 async fn write_until_aborted(bucket: Bucket, first: usize, acknowledged: Arc<AtomicUsize>) {
-    for n in first.. {
+    for n in first..usize::MAX {
         if bucket.put(key(n), format!("v{n}")).await.is_ok() {
             acknowledged.fetch_add(1, Ordering::Relaxed);
         }

@@ -10,7 +10,7 @@ const PROGRAM: &str = "starling-node";
 const VARIABLE: &str = "STARLING_NODE_BIN";
 
 /// The `starling-node` to run: `explicit`, else `$STARLING_NODE_BIN`, else the one in this binary's directory or its
-/// parent (where cargo puts it for tests), else the first in `$PATH`.
+/// parent, else the first in `$PATH`. A test that cargo built finds the binary of the same build.
 ///
 /// If `explicit` or the variable names a file that cannot run, the search fails and tries no other place. Tests use the
 /// binary of the last build, so build `starling-node` before you run them.
@@ -50,8 +50,9 @@ impl SearchPlaces {
 
     fn default_places(&self) -> Vec<PathBuf> {
         let beside = self.this_program.iter().flat_map(|program| program.ancestors().skip(1).take(2));
+        let built = self.this_program.as_deref().and_then(cargo_binaries);
         let path = self.path.iter().flat_map(|path| env::split_paths(path));
-        beside.map(Path::to_owned).chain(path).map(|folder| folder.join(PROGRAM)).collect()
+        beside.chain(built).map(Path::to_owned).chain(path).map(|folder| folder.join(PROGRAM)).collect()
     }
 
     fn not_found(&self, candidates: &[PathBuf]) -> LocalError {
@@ -62,6 +63,12 @@ impl SearchPlaces {
         };
         LocalError::NoBinary { looked_at }
     }
+}
+
+/// `target/debug` for a test in `target/debug/build/PACKAGE/HASH/out`.
+fn cargo_binaries(test: &Path) -> Option<&Path> {
+    let build = test.ancestors().nth(4)?;
+    build.parent().filter(|_| build.ends_with("build") && test.parent().is_some_and(|folder| folder.ends_with("out")))
 }
 
 fn is_executable(path: &Path) -> bool {
@@ -92,12 +99,12 @@ mod tests {
         let mut places = SearchPlaces {
             explicit: None,
             variable: None,
-            this_program: Some(dir.path().join("target/debug/deps/some_test")),
+            this_program: Some(dir.path().join("target/debug/build/package/hash/out/some_test")),
             path: Some(dir.path().join("bin").into()),
         };
         assert_eq!(places.find().unwrap(), in_path);
-        let above = program_in(&dir.path().join("target/debug"));
-        assert_eq!(places.find().unwrap(), above);
+        let built = program_in(&dir.path().join("target/debug"));
+        assert_eq!(places.find().unwrap(), built);
         places.variable = Some("/nowhere".into());
         assert!(places.find().unwrap_err().to_string().contains("STARLING_NODE_BIN = /nowhere"));
         places.explicit = Some(in_path.clone());

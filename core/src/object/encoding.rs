@@ -21,7 +21,7 @@ use crate::wall::WallTime;
 pub struct BorrowedObject<'a> {
     clock: Clock,
     #[serde(borrow, deserialize_with = "crate::codec::short_list")]
-    siblings: SmallVec<[BorrowedSibling<'a>; 1]>,
+    siblings: SmallVec<BorrowedSibling<'a>, 1>,
     requests: RequestRing,
 }
 

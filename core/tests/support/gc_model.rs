@@ -676,9 +676,8 @@ impl Run {
     /// Anti-entropy between the primaries. It ignores objects that are marked for deletion.
     fn run_anti_entropy(&mut self) {
         let alive: Vec<NodeId> = primaries().into_iter().filter(|id| self.serves(*id)).collect();
-        let shown = |id: &NodeId| {
-            Some(self.nodes[id].record.object.clone()).filter(|_| self.nodes[id].record.marked_by.is_none())
-        };
+        let shown =
+            |id: &NodeId| self.nodes[id].record.marked_by.is_none().then(|| self.nodes[id].record.object.clone());
         let all: Vec<Object> = alive.iter().filter_map(shown).collect();
         for id in alive {
             let (epoch, fence) = (self.nodes[&id].epoch, self.fence_of(id));

@@ -1,6 +1,5 @@
 //! Serves one connection: HTTP/1.1, or HTTP/2 for a client that begins with the HTTP/2 preface.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
@@ -195,7 +194,7 @@ async fn answer(
     Session { api, mut router, peer, .. }: Session,
     open: OpenRequest,
     mut request: Request<Body>,
-) -> Result<Response<AnswerBody>, Infallible> {
+) -> Result<Response<AnswerBody>, !> {
     let checked = browsers::check(&api.node.cluster.config, &peer.channel, &request);
     if let Err(refusal) = &checked {
         api.node.security.refuse_connection(api.origin_of(&peer, request.headers()), refusal.message());

@@ -1,6 +1,5 @@
 //! The HTTP port of a node, from before its store is open until it stops.
 
-use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -59,8 +58,8 @@ impl HttpListener {
 
     /// Answers probes while the node starts. Recovery after a crash can take long, and a supervisor must not mistake it
     /// for a hang.
-    pub async fn answer_probes(&mut self) -> Infallible {
-        let Some(Bound { listener, transport, .. }) = &mut self.0 else { return std::future::pending().await };
+    pub async fn answer_probes(&mut self) -> ! {
+        let Some(Bound { listener, transport, .. }) = &mut self.0 else { std::future::pending().await };
         let mut probes = JoinSet::new();
         loop {
             if probes.len() >= MAX_PROBES {
@@ -102,7 +101,7 @@ async fn answer_probe(transport: Arc<Transport>, stream: BoxedStream) {
         Err(Unopened::Gone | Unopened::Handshake(_)) => return,
     };
     let service = service_fn(move |request: Request<Incoming>| {
-        std::future::ready(Ok::<_, Infallible>(health::while_starting(&request, is_terse)))
+        std::future::ready(Ok::<_, !>(health::while_starting(&request, is_terse)))
     });
     let served = if stream.fill_buf().await.is_ok_and(|start| start.starts_with(HTTP2_START)) {
         http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await

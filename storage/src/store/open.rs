@@ -221,7 +221,7 @@ fn why_retired(engine: &dyn Engine, identity: &Identity, ring: Option<&Ring>) ->
             tracing::error!(reason, directory = %identity.directory, "synced changes are missing");
             // Votes may be missing too, so the directory is as dangerous as an old copy (R3). A single node continues
             // with what it has, because no other node has the rest.
-            Some(reason).filter(|_| ring.members().len() > 1)
+            (ring.members().len() > 1).then_some(reason)
         }
     };
     Ok(meta::read_retired(engine)?.or(lost))

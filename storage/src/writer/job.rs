@@ -34,6 +34,7 @@ pub(crate) struct Job {
     pub change: Change,
 }
 
+#[expect(clippy::large_enum_variant, reason = "a box would cost each write an allocation")]
 pub(crate) enum Change {
     Coordinate {
         write: Mutation,

@@ -105,7 +105,7 @@ async fn a_backup_that_is_slower_than_the_writes_says_how_many_workers_it_needs(
     let _follower = Process(follow.stdout(Stdio::null()).stderr(File::create(&said).unwrap()).spawn().unwrap());
     let writer = tokio::spawn(async move {
         let mut pace = rate_limit();
-        for number in 0_u64.. {
+        for number in 0..u64::MAX {
             pace.tick().await;
             busy.put(number.to_string(), vec![0; short_or_soak(64, 2) << 10]).await.unwrap();
         }

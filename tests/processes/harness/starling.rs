@@ -165,10 +165,10 @@ pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_else(|| panic!("not a string: {value}"))
 }
 
-/// The path of a binary of this workspace. Cargo builds it into the directory of the test, or its parent.
+/// The path of a binary of this workspace. Cargo builds it into `target/debug`, and the test into
+/// `target/debug/build/PACKAGE/HASH/out`.
 pub fn program(name: &str) -> PathBuf {
     let test = env::current_exe().unwrap();
-    let mut folders = test.ancestors().skip(1).take(2);
-    let found = folders.find_map(|folder| Some(folder.join(name)).filter(|path| path.is_file()));
+    let found = test.ancestors().nth(5).map(|folder| folder.join(name)).filter(|path| path.is_file());
     found.unwrap_or_else(|| panic!("`{name}` was not built: {BUILD_FIRST}"))
 }

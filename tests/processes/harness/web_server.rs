@@ -1,6 +1,5 @@
 //! A server on loopback for the requests that a node makes. It plays a collector, an OpenID issuer or a proxy.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -110,11 +109,7 @@ impl State {
         http1::Builder::new().serve_connection(TokioIo::new(stream), service).with_upgrades().await.ok()
     }
 
-    async fn answer(
-        self: Arc<Self>,
-        connection: usize,
-        mut request: Request<Incoming>,
-    ) -> Result<Response<String>, Infallible> {
+    async fn answer(self: Arc<Self>, connection: usize, mut request: Request<Incoming>) -> Result<Response<String>, !> {
         if let Some(target) = self.tunnel.filter(|_| request.method() == Method::CONNECT) {
             let upgraded = hyper::upgrade::on(&mut request);
             tokio::spawn(async move {

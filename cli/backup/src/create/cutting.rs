@@ -1,7 +1,6 @@
 //! Makes a point whole with a [cut](starling_core::cut), so that it has each transaction completely or not at all.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -97,7 +96,7 @@ impl Cutting {
     }
 
     /// Never returns. A worker that lags must stop catching up when another worker opens a cut, or it would miss that cut.
-    pub async fn relay_invitation(&mut self, control: &ControlClient, reading: &Reading<'_>) -> Infallible {
+    pub async fn relay_invitation(&mut self, control: &ControlClient, reading: &Reading<'_>) -> ! {
         if reading.backup.follows && reading.backup.is_one_of_several_workers() {
             while !self.poll_invitation(control).await {
                 tokio::time::sleep(POLL).await;

@@ -384,7 +384,7 @@ async fn wait_for_interrupts(
 
 /// A report that cannot be written does not hide the verdict.
 fn show_verdict(outcome: &Outcome, dir: &Path, written: Result<(), Failure>, out: &Out) -> Result<ExitCode, Failure> {
-    let code = verdict(outcome, Some(dir).filter(|_| written.is_ok()), out)?;
+    let code = verdict(outcome, written.is_ok().then_some(dir), out)?;
     match (written, outcome.finding()) {
         (Err(failure), Finding::Lost | Finding::Broken | Finding::CommandFailed) => {
             out.fail(&failure);

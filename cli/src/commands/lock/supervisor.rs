@@ -1,6 +1,5 @@
 //! The CLI's side of `starling lock run`: reports renewals and signals to the watchdog, and releases the lock after the job.
 
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::{self, BufRead as _, BufReader};
 use std::os::fd::AsRawFd as _;
@@ -107,7 +106,7 @@ async fn supervise(job: &Job, guard: &LockGuard, duration: Duration, out: &Out) 
 
 /// Warns once about each pause that lasts for two consecutive checks. If the job is paused and the CLI is not, the
 /// shell reports nothing, and the CLI renews the lock indefinitely.
-async fn warn_of_pauses(job: &Descendants, out: &Out) -> Infallible {
+async fn warn_of_pauses(job: &Descendants, out: &Out) -> ! {
     let mut seen = [None; 3];
     loop {
         sleep(PAUSE_INTERVAL).await;

@@ -68,7 +68,7 @@ fn a_time_in_another_form_is_refused_if_it_would_select_other_keys() {
         "open#2026-03-10 23:00",
         "open#2026-03-10%2023:00",
     ] {
-        let expected = Some(Mistake::UnencodedTime).filter(|_| !bound.ends_with("+00:00"));
+        let expected = (!bound.ends_with("+00:00")).then_some(Mistake::UnencodedTime);
         assert_eq!(mistake(&[made], to(bound)), expected, "{bound}");
         assert_eq!(mistake(&["g/open#2026-03-10T10:00:00Z"], to(bound)), None, "{bound}");
     }

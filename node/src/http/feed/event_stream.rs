@@ -8,7 +8,6 @@
 //! id. So a stream first repeats the position that its request names. Otherwise a stream that ends before its first
 //! `cursor` event would erase the client's cursor.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -73,7 +72,7 @@ impl EventStream {
         };
         let later = stream::unfold(Some((consumer, sent)), later_part);
         let parts = stream::iter(self.id_line.into_iter().chain([first])).chain(later);
-        stream_response(Body::from_stream(parts.map(Ok::<Bytes, Infallible>)))
+        stream_response(Body::from_stream(parts.map(Ok::<Bytes, !>)))
     }
 }
 

@@ -19,7 +19,7 @@ impl TombstoneGc {
     /// is down, the rounds of all leaders last. So a large cluster repeats a question less often.
     pub async fn release_abandoned(self: Arc<Self>) {
         let mut asked: Vec<RoundId> = Vec::new();
-        for pass in 0_u64.. {
+        for pass in 0..u64::MAX {
             if pass.is_multiple_of(u64::from(self.cluster.size_factor())) {
                 asked.clear();
             }

@@ -1,6 +1,5 @@
 //! The connection to one other region. Heartbeats keep the ticket fresh, and find out when the connection is dead.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -187,7 +186,7 @@ impl Remote {
         self.cluster.store.ring()?.mesh().links.get(&self.name).map(read)
     }
 
-    async fn use_gateway(&self, address: &str) -> Result<Infallible, LinkFailure> {
+    async fn use_gateway(&self, address: &str) -> Result<!, LinkFailure> {
         let (channel, hello) = Remote::dial(&self.cluster, &self.security, &self.name, address).await?;
         self.check_cluster(address, hello.cluster)?;
         let connection = Arc::new(Connection::new(channel));

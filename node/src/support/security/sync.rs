@@ -164,7 +164,7 @@ impl SecuritySync {
 
     async fn sync_round_robin(&self, targets: fn(&SecuritySync) -> Vec<Target>) {
         // A random start keeps nodes that start together from all asking the same peer.
-        for turn in usize::from(rand::random::<u16>()).. {
+        for turn in usize::from(rand::random::<u16>())..usize::MAX {
             sleep(INTERVAL).await;
             let mut targets = targets(self);
             if !targets.is_empty() {

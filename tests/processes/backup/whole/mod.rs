@@ -43,7 +43,7 @@ impl Transfers {
             let committed = Arc::clone(&committed);
             clients.spawn(async move {
                 let mut pace = rate_limit();
-                for round in 0.. {
+                for round in 0..usize::MAX {
                     pace.tick().await;
                     let has_committed = transfer(&client, of_tables, round % ACCOUNTS, round * stride % ACCOUNTS).await;
                     committed.fetch_add(has_committed.into(), Ordering::Relaxed);

@@ -1,6 +1,5 @@
 //! One attempt to decide a batch of commands for a key.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use starling_core::cut::CutId;
@@ -109,7 +108,7 @@ impl Coordinator {
         }
         let is_overfull = register.is_overfull();
         let lacks_room = !batch.full_disks.is_empty();
-        let Ok(mut results) = batch.apply_or_defer::<Infallible>(&self.proposer.output_budget, |command| {
+        let Ok(mut results) = batch.apply_or_defer::<!>(&self.proposer.output_budget, |command| {
             let must_wait = is_overfull || (lacks_room && command.needs_room());
             Ok(if must_wait { CommandResult::Deferred } else { apply(&mut register, command, ballot) })
         });
