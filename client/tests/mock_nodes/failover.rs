@@ -11,10 +11,11 @@ use starling_proto::build_id;
 use starling_proto::control::{ClusterView, PeerView};
 use starling_proto::data::RequestError;
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::timeout;
 
 use crate::bulk::Call;
-use crate::node::{Behaviour, MockNode, layout, listener, member, view};
+use crate::node::{Behaviour, Guard, MockNode, layout, listener, member, view};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Extra time for a busy machine.
@@ -155,15 +156,24 @@ async fn a_request_stays_with_a_live_node_if_a_retry_would_have_little_time() {
     assert_eq!(nodes_tried(&bucket, Duration::from_secs(1)).await, addresses[..1]);
 }
 
-/// The node answers a ping after half a second, and its connection dies later.
+/// The node answers a ping after it has received the request, and then its connection dies.
 #[tokio::test]
 async fn a_request_leaves_a_node_whose_last_sign_of_life_is_old() {
-    let firewall = Arc::new(Notify::new());
-    let node = |_, node| MockNode { behaviour: Behaviour::IsSilent, forgotten: Arc::clone(&firewall), ..node };
+    let (firewall, (calls, mut called)) = (Arc::new(Notify::new()), mpsc::unbounded_channel());
+    let node = |place, node| {
+        let calls = calls.clone();
+        let guard: Guard = Arc::new(move |_, method| {
+            calls.send((place, method == "DataService.layout")).ok();
+            None
+        });
+        MockNode { behaviour: Behaviour::IsSilent, forgotten: Arc::clone(&firewall), guard, ..node }
+    };
     let (seed, addresses) = start(2, node).await;
     let client = Client::builder([seed]).patience(Duration::from_secs(6)).connect().await.unwrap();
     let cut = async {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        for is_ping in [false, true] {
+            while timeout(TIMEOUT, called.recv()).await.unwrap() != Some((0, is_ping)) {}
+        }
         firewall.notify_waiters();
     };
     let bucket = client.bucket("b").unwrap();
