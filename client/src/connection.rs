@@ -38,6 +38,7 @@ pub(crate) struct OpenConnection {
     pub in_flight: Semaphore,
     /// Set once the node has not understood a bulk call. An upgrade of the node ends the connection.
     pub lacks_bulk: AtomicBool,
+    pinging: tokio::sync::Mutex<()>,
     liveness: Arc<Liveness>,
     /// Carries the calls. Ends with the connection.
     task: AbortHandle,
@@ -52,10 +53,14 @@ impl OpenConnection {
         self.liveness.has_transferred_within(time)
     }
 
-    /// Asks the node for a sign of life.
+    /// Asks the node for a sign of life. Concurrent callers share one ping, so that a slow node gets no flood of them.
     pub async fn ping(&self, limit: Duration) {
-        let _permit = self.in_flight.acquire().await;
-        drop(self.layout(call_within(limit), NoOptions {}).await);
+        let asked = Instant::now();
+        let _turn = self.pinging.lock().await;
+        if !self.has_answered_since(asked) {
+            let _permit = self.in_flight.acquire().await;
+            drop(self.layout(call_within(limit), NoOptions {}).await);
+        }
     }
 
     /// Waits for an answer until `until`. Time that the connection spends transferring long messages extends the wait,
@@ -285,7 +290,15 @@ where
     let (service, calls) = spawn_client(Watched::new(stream, &liveness), protocol);
     let task = tokio::spawn(carry(service.clone(), Arc::clone(&liveness), calls.boxed())).abort_handle();
     let in_flight = Semaphore::new(calls_at_once(Class::Data));
-    Arc::new(OpenConnection { service, cluster, in_flight, lacks_bulk: AtomicBool::new(false), liveness, task })
+    Arc::new(OpenConnection {
+        service,
+        cluster,
+        in_flight,
+        lacks_bulk: AtomicBool::new(false),
+        pinging: Default::default(),
+        liveness,
+        task,
+    })
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -99,7 +99,8 @@ impl Router {
             let limit = nodes.silence_mut(address, request.access, least).limit();
             nodes.debt.begin_request(limit) + time_to_replicate(bytes)
         };
-        let (mut first, began) = (pin!(attempt(plan.clone())), Instant::now());
+        let began = Instant::now();
+        let mut first = pin!(attempt(plan.clone()));
         let other = tokio::select! {
             biased;
             ended = &mut first => return ended,

@@ -6,7 +6,8 @@
 //! deadline of the attempt.
 //!
 //! Close to the deadline, an attempt pings its node, and stays with the node if it is alive. The answer may be on its way
-//! from a distant node, and a retry would have to do the same work in less time.
+//! from a distant node, and a retry would have to do the same work in less time. An attempt does not stay if writes are
+//! known to be quick.
 //!
 //! If the connection may have died silently, the attempt sends a second copy of the request over a new connection.
 
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use starling_proto::calls::{not_understood, undecodable_answer};
 use starling_proto::data::RequestError;
 use starling_proto::hello::HelloError;
@@ -72,23 +74,17 @@ impl Router {
             }
         };
         let mut answer = pin!(answer);
-        let check = request.last_check_before(until);
+        let check = self.last_check(request, address, until);
         let mut ended = connection.wait_for(&mut answer, check.unwrap_or(until).into(), request.deadline.into()).await;
+        let mut until = until;
         if check.is_some() && ended.is_err() {
-            let (pinged, limit) = (Arc::clone(&connection), request.patience);
-            tokio::spawn(async move { pinged.ping(limit).await });
-            ended = connection.wait_for(&mut answer, until.into(), request.deadline.into()).await;
-        }
-        let stays = ended.is_err() && check.is_some_and(|then| connection.has_answered_since(then.into()));
-        let until = if stays { request.deadline } else { until };
-        if stays {
-            ended = connection.wait_for(answer, until.into(), until.into()).await;
+            (ended, until) = Box::pin(self.wait_if_alive(request, address, &connection, until, answer)).await;
         }
         // A live node has not failed if an earlier attempt has left it too little time.
         let no_answer = |at: Instant| {
             let error = AttemptError::Unknown(no_answer_within(at.saturating_duration_since(began)));
             let is_cut_short = live_since.is_some() && until == request.deadline;
-            if is_cut_short && connection.has_answered_since(began.into()) {
+            if is_cut_short && self.has_answered_since(address, began) {
                 error
             } else {
                 self.node_failed(address, error)
@@ -109,6 +105,40 @@ impl Router {
             return Err(AttemptError::Unknown("refused one of two copies of the request".to_owned()));
         }
         Err(error)
+    }
+
+    /// When to check that the node is alive, if the patience ends at `end`. None unless a retry may have too little time.
+    fn last_check(&self, request: &RequestContext, address: &str, end: Instant) -> Option<Instant> {
+        let (half, left) = (request.patience / 2, request.deadline.saturating_duration_since(end));
+        let is_short = !left.is_zero() && left < half && !lock(&self.nodes).is_ample_for_write(address, left);
+        end.checked_sub(half).filter(|_| is_short)
+    }
+
+    /// Pings the node and waits until `end`, or until the deadline if the node is alive. Also returns which of the two it was.
+    async fn wait_if_alive<T>(
+        &self,
+        request: &RequestContext,
+        address: &str,
+        connection: &Connection,
+        end: Instant,
+        mut answer: impl Future<Output = T> + Unpin,
+    ) -> (Result<T, tokio::time::Instant>, Instant) {
+        let asked = Instant::now();
+        let ping = self.ping(address, request.patience).then(|()| std::future::pending());
+        let ended = tokio::select! {
+            biased;
+            ended = connection.wait_for(&mut answer, end.into(), request.deadline.into()) => ended,
+            never = ping => never,
+        };
+        if ended.is_ok() || !self.has_answered_since(address, asked) {
+            return (ended, end);
+        }
+        (connection.wait_for(answer, request.deadline.into(), request.deadline.into()).await, request.deadline)
+    }
+
+    /// Asks the pool, because a second copy may have replaced the connection of the attempt.
+    fn has_answered_since(&self, address: &str, then: Instant) -> bool {
+        self.pool.established(address).is_some_and(|open| open.has_answered_since(then.into()))
     }
 
     fn note_answer(self: &Arc<Self>, request: &RequestContext, address: &str, sent: Instant, connection: &Connection) {
@@ -207,14 +237,6 @@ impl Router {
         let unreached = error.replicas().iter().filter(|report| is_unreached_primary(report));
         let members = unreached.filter_map(|report| map.layout().member(report.node));
         members.map(|member| map.address(member)).collect()
-    }
-}
-
-impl RequestContext {
-    /// When to check that the node is alive, if the patience ends at `end`. None unless a retry would have little time.
-    fn last_check_before(&self, end: Instant) -> Option<Instant> {
-        let half = self.patience / 2;
-        end.checked_sub(half).filter(|_| end < self.deadline && self.deadline - end < half)
     }
 }
 

@@ -8,6 +8,7 @@ use crate::retry::Access;
 const FACTOR: u32 = 3;
 /// A hedge may need a dial, a forward, and a wait for the first attempt's round. That takes as long as this many writes.
 const WRITES_FOR_HEDGE: u32 = 4;
+/// A request for a contended key may be forwarded, be overtaken, and wait for the rounds of other regions.
 const WRITES_FOR_ATTEMPT: u32 = 8;
 
 /// Moving averages of the latency of strict requests. Each is none before its first answer.
@@ -23,7 +24,8 @@ impl StrictLatency {
         *usual = Some(usual.map_or(took.min(first_guess(patience)), |usual| (usual * 15 + took) / 16));
     }
 
-    /// With the default patience, this is at least 100 ms. Before the first answer, it leaves half of the time for a hedge.
+    /// With the default patience, this is at least 100 ms. Before the first answer, it leaves half of the time for a hedge,
+    /// unless the node has to be dialled.
     pub fn late_after(&self, access: Access, patience: Duration, time_left: Duration) -> Duration {
         least(patience).max(self.usual(access).unwrap_or(first_guess(patience).min(time_left / 2 / FACTOR)) * FACTOR)
     }

@@ -16,6 +16,8 @@ const LASTING: Duration = Duration::from_millis(500);
 const LATE_ANSWERS: u32 = 8;
 /// A slow node gets one request per interval, to test whether it has recovered.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time of this many usual writes is enough for a dial and for a write that is forwarded and reads first.
+const AMPLE_WRITES: u32 = 16;
 
 #[derive(Debug)]
 pub(super) struct Answers {
@@ -47,6 +49,12 @@ impl Nodes {
         };
     }
 
+    /// Whether the node's writes are known to take only a small part of this time.
+    pub fn is_ample_for_write(&self, address: &str, time: Duration) -> bool {
+        let answers = self.records.get(address).and_then(|node| node.answers.as_ref());
+        answers.is_some_and(|answers| answers.usual * AMPLE_WRITES <= time)
+    }
+
     /// Whether a request that begins now should go to another node.
     pub fn passes_over(&mut self, address: &str, now: Instant) -> bool {
         let Some(next_trial) =
@@ -74,6 +82,14 @@ mod tests {
             nodes.note_write(address, sent, now);
         }
         now
+    }
+
+    #[test]
+    fn a_quarter_of_a_second_is_ample_only_for_writes_that_are_known_to_stay_in_a_region() {
+        let mut nodes = Nodes::default();
+        answer(&mut nodes, Instant::now(), 3, [5, 80]);
+        let is_ample = |address| nodes.is_ample_for_write(address, Duration::from_millis(250));
+        assert_eq!(["a", "b", "unknown"].map(is_ample), [true, false, false]);
     }
 
     #[test]
