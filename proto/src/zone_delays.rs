@@ -8,7 +8,7 @@ use futures_timer::Delay;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 
-/// A named transaction takes five round trips, and has to fit into its deadline several times.
+/// A transaction takes four round trips, and has to fit into its deadline several times.
 const MAX_ROUND_TRIP_MS: u16 = 200;
 
 /// The round trips between the zones `z1` and `z2`, `z1` and `z3`, and `z2` and `z3`, in milliseconds. As text, it is
@@ -57,7 +57,7 @@ impl fmt::Display for ZoneDelays {
 }
 
 /// Waits until delayed bytes are due. tokio's timer alone wakes up to 2 ms late, which would turn a round trip of 10 ms
-/// into one of 13 ms. It is still needed for tests, in which tokio's clock jumps ahead.
+/// into one of 13 ms. tokio's timer is still needed for tests, in which its clock jumps ahead.
 pub async fn until_due(due: Instant) {
     while Instant::now() < due {
         tokio::select! {

@@ -9,6 +9,9 @@
 //! of a stretch are prepared in parallel, and a stretch ends at a key that has blocked the transaction before. An attempt
 //! waits only at the end of a stretch, so it holds no later key while it waits. Each conflict adds an end, so a
 //! transaction has at most one conflict for each key.
+//!
+//! A *large* transaction would have too many stretches. So each of its conflicts adds only the first blocked key as an end,
+//! and its later attempts also wait inside a stretch. Those waits could form a cycle, so they last only one turn.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,6 +31,8 @@ use crate::wall::WallTime;
 
 /// A coordinator gives up once its calls have failed this often. Each call has already tried all proposers.
 const MAX_FAILURES: usize = 2;
+/// With distant primaries, a transaction with more prepares than this is large.
+const MAX_SMALL: usize = 8;
 
 /// Send the [calls](Coordination::calls) in parallel, and pass their replies to [`Coordination::advance`]. The
 /// coordination retries without a limit, so [give up](Coordination::give_up) at the request's deadline.
@@ -138,6 +143,10 @@ impl Coordination {
         self.transaction.home()
     }
 
+    pub fn is_named(&self) -> bool {
+        self.transaction.is_named()
+    }
+
     pub fn attempt(&self) -> AttemptId {
         self.attempt
     }
@@ -147,7 +156,7 @@ impl Coordination {
         self.is_in_doubt && self.proposes_commit()
     }
 
-    /// The calls to send next. The list is never empty, and only its last call may wait.
+    /// The calls to send next. The list is never empty. Only its last call may be repeated while it is blocked.
     pub fn calls(&self) -> Vec<Call> {
         let at_home = |step| vec![Call { key: self.transaction.home().clone(), step, may_wait: true }];
         match &self.phase {
@@ -158,7 +167,8 @@ impl Coordination {
                     (true, None) => first,
                     (true, Some(ends)) => ends.range(first..).next().map_or(parts.len() - 1, |end| *end),
                 };
-                (first..=last).map(|at| self.prepare(&parts[at], self.is_in_order && at == last)).collect()
+                let may_wait = |at| self.is_in_order && (at == last || self.is_large());
+                (first..=last).map(|at| self.prepare(&parts[at], may_wait(at))).collect()
             }
             Phase::Deciding(decide) => at_home(Step::Decide(decide.clone())),
             Phase::Confirming => at_home(Step::Confirm(self.attempt)),
@@ -247,6 +257,10 @@ impl Coordination {
         Coordination { phase: self.at_home(Proposal::Withdraw), ..self.clone() }.calls().pop()
     }
 
+    fn is_large(&self) -> bool {
+        self.stretch_ends.is_some() && self.transaction.other_parts().len() > MAX_SMALL
+    }
+
     fn proposes_commit(&self) -> bool {
         matches!(&self.phase, Phase::Deciding(decide) if !matches!(decide.proposal, Proposal::Fail(_)))
     }
@@ -314,9 +328,10 @@ impl Coordination {
     fn begin_attempt(&mut self, above: AttemptId, now: WallTime) {
         self.attempt.date = now.max(WallTime(above.date.0 + 1));
         self.is_in_doubt = false;
+        let new_ends = if self.is_large() { 1 } else { MAX_SMALL };
         if let Some(ends) = &mut self.stretch_ends {
             let blocked = self.prepares.iter().enumerate().filter(|(_, reply)| !holds_intent(reply));
-            ends.extend(blocked.map(|(at, _)| at));
+            ends.extend(blocked.map(|(at, _)| at).take(new_ends));
         }
         (self.is_in_order, self.prepares, self.phase) = (true, Vec::new(), Phase::Preparing);
         self.continue_after_prepares(now);

@@ -37,7 +37,11 @@ fn attempt(coordination: &mut Coordination, busy: &str) -> String {
 }
 
 fn six_keys_and_a_home(sent_as: Attempt) -> Coordination {
-    let actions = ["a", "b", "c", "d", "e", "f", "z"].map(|name| (strict_key(name), Op::Add(1).action()));
+    transaction_of(["a", "b", "c", "d", "e", "f", "z"], sent_as)
+}
+
+fn transaction_of<const N: usize>(keys: [&str; N], sent_as: Attempt) -> Coordination {
+    let actions = keys.map(|name| (strict_key(name), Op::Add(1).action()));
     let first = AttemptId { date: Keys::new([None; 3], None).now, nonce: 1 };
     let id = RequestId::dated(first.date, 1);
     Coordination::write(Transaction::new(actions.into()).unwrap(), id, sent_as, NodeId(1), first).in_stretches()
@@ -55,6 +59,13 @@ fn each_conflict_adds_an_end_until_no_key_can_block_the_transaction() {
     let transaction = &mut six_keys_and_a_home(Attempt::First);
     let attempts = ["b", "d", "e", "abcdef", "abcdef", "abcdef"].map(|busy| attempt(transaction, busy));
     assert_eq!(attempts, ["abcdef", "ab! cdef!", "ab! cd! ef!", "ab!", "a! b! cd!", "a! b! c! d! e! f!"]);
+}
+
+#[test]
+fn a_large_transaction_adds_one_end_for_a_conflict_and_then_waits_at_all_keys() {
+    let transaction = &mut transaction_of(["a", "b", "c", "d", "e", "f", "g", "h", "i", "z"], Attempt::First);
+    assert_eq!(attempt(transaction, "bdg"), "abcdefghi");
+    assert_eq!(attempt(transaction, "bdg"), "a!b! c!d!e!f!g!h!i!");
 }
 
 #[test]

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
+use futures::future::OptionFuture;
 use starling_core::ids::RequestId;
+use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::quorum::Tally;
 use starling_core::report::Refusal;
@@ -40,7 +42,7 @@ impl Transactions {
         let transaction = self.validate(&request, asked)?;
         let Err(misdated) = dated else { return self.run(request, transaction, id, sent_as).await };
         // The verdict of a named transaction is valid even if the request is too old.
-        let home = if is_named { self.read_home(&request, &transaction).await? } else { Object::default() };
+        let home = if is_named { self.read_home(&request, transaction.home()).await? } else { Object::default() };
         let verdict = Register::named_verdict(&home, transaction.digest());
         match verdict.as_ref().and_then(Answer::of_earlier_request) {
             Some(Answer::Committed { repeated }) => Ok(TransactOutcome::Committed { repeated }),
@@ -59,9 +61,12 @@ impl Transactions {
         sent_as: Attempt,
     ) -> Result<TransactOutcome, RequestError> {
         // If the home does not answer a commit, the intents block their keys until the home returns. A named transaction's
-        // home is unrelated to its keys, so it is always read first: a node that has just failed still looks alive.
-        if transaction.is_named() || !self.coordinator.has_responsive_majority(&request, transaction.home()) {
-            self.read_home(&request, &transaction).boxed().await?;
+        // home is unrelated to its keys, so it is always read: a node that has just failed still looks alive.
+        let home = transaction.home();
+        if !self.coordinator.has_responsive_majority(&request, home)
+            || (transaction.is_named() && self.coordinator.trip_to_majority(&request, home).is_zero())
+        {
+            self.read_home(&request, home).boxed().await?;
         }
         let (admitted, quorum) =
             (self.admission.admit(transaction.size())?, majority(&request.ring, transaction.home()));
@@ -94,8 +99,8 @@ impl Transactions {
         }
     }
 
-    async fn read_home(&self, request: &Request, transaction: &Transaction) -> Result<Object, RequestError> {
-        let read = self.coordinator.read_chosen(request, transaction.home(), Absence::Unfenced).await;
+    async fn read_home(&self, request: &Request, home: &ObjectKey) -> Result<Object, RequestError> {
+        let read = self.coordinator.read_chosen(request, home, Absence::Unfenced).await;
         read.map(|(home, _)| home).map_err(|error| nothing_done(without_read_results(error)))
     }
 
@@ -134,8 +139,11 @@ impl Transactions {
         mut coordination: Coordination,
         has_caller_left: impl Fn() -> bool + Sync,
     ) -> (Ending, RequestError) {
+        let mut reads_home = false;
         if !self.coordinator.trip_to_majority(request, coordination.home()).is_zero() {
             coordination = coordination.in_stretches();
+            // Across regions, a read before the first prepares would cost a trip.
+            reads_home = coordination.is_named();
         }
         let mut running = self.coordinator.note_running(coordination.attempt());
         let (mut error, mut failures, mut is_out_of_time) = (RequestError::Refused(Refusal::DeadlinePassed), 0, false);
@@ -152,7 +160,12 @@ impl Transactions {
             let may_wait = calls.last().is_some_and(|call| call.may_wait);
             // The copy of a hedged request would keep its place in the key's queue, and delay all requests behind it.
             let is_wanted = || coordination.is_in_doubt() || !has_caller_left();
-            let results = self.coordinator.take_steps(request, calls, &is_wanted).await;
+            let read = std::mem::take(&mut reads_home).then(|| self.read_home(request, coordination.home()).boxed());
+            let (results, home) =
+                tokio::join!(self.coordinator.take_steps(request, calls, &is_wanted), OptionFuture::from(read));
+            if let Some(Err(error)) = home {
+                return (coordination.give_up(), error);
+            }
             let blocked = results.iter().filter(|result| matches!(result, Ok(Reply::Blocked(_)))).count();
             if let Some(failure) = results.iter().find_map(|result| result.as_ref().err()) {
                 (error, failures) = (failure.clone(), failures + 1);
@@ -165,7 +178,8 @@ impl Transactions {
             }
             let replies: Vec<_> = results.into_iter().map(Result::ok).collect();
             if blocked > MAX_SERIAL_RECOVERIES {
-                self.coordinator.remove_all_abandoned(request, coordination.obstacles_in(&replies)).boxed().await;
+                let obstacles = coordination.obstacles_in(&replies);
+                self.coordinator.remove_all_abandoned(request, obstacles, may_wait).boxed().await;
             }
             if let Some(ending) = coordination.advance(replies, self.cluster.expiry_time().now) {
                 return (ending, error);

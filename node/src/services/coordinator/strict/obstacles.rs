@@ -2,8 +2,8 @@
 //!
 //! A proposer answers a blocked command after a short time, and this node sends the command again. If the same intent
 //! still blocks it, this node asks the intent's coordinator whether the attempt is running. So a slow transaction is not
-//! aborted, and a dead coordinator causes only a short wait. Across regions, this node asks after the first answer
-//! already, but then aborts the attempt only if its coordinator is silent.
+//! aborted, and a dead coordinator causes only a short wait. Across regions, this node also asks after the first
+//! answer. At that point, it aborts the attempt only if its coordinator is silent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,8 +42,16 @@ type IsWanted<'a> = &'a (dyn Fn() -> bool + Sync);
 enum Activity {
     Running,
     Ended,
-    /// It does not answer in time. Aborting a running attempt is safe.
+    /// The coordinator does not answer in time. Aborting a running attempt is safe.
     Unknown,
+}
+
+impl Activity {
+    /// The attempts that are not aborted. Unless its intent lasts, an attempt that has just ended has probably resolved
+    /// that intent. A needless abort would restart the older attempts with the same home.
+    fn spared(is_lasting: bool) -> &'static [Activity] {
+        if is_lasting { &[Activity::Running] } else { &[Activity::Running, Activity::Ended] }
+    }
 }
 
 /// Keeps other requests from aborting an attempt of this node, until this guard is dropped.
@@ -93,8 +101,8 @@ impl Coordinator {
         }
     }
 
-    /// Sends steps in parallel. A step that may wait is answered as blocked only when the time is nearly up, it is no
-    /// longer wanted, or another step is blocked. A step that fails with any error but
+    /// Sends steps in parallel. If the last step may wait, it is repeated until the time is nearly up, it is no longer
+    /// wanted, or another step is blocked. The other steps are sent once. A step that fails with any error but
     /// [`RequestError::WriteOutcomeUnknown`] has done nothing.
     pub(crate) async fn take_steps(
         self: &Arc<Self>,
@@ -108,8 +116,12 @@ impl Coordinator {
         let note = |result: &Result<Reply, RequestError>| {
             is_any_blocked.fetch_or(matches!(result, Ok(Reply::Blocked(_))), Ordering::Relaxed);
         };
-        let take = |call| self.take_wanted_step(request, call, &is_wanted).inspect(&note).boxed();
-        stream::iter(calls).map(take).buffered(at_once).collect().await
+        let count = calls.len();
+        let take = |(call, number): (Call, usize)| {
+            let is_wanted: IsWanted<'_> = if number == count { &is_wanted } else { &|| false };
+            self.take_wanted_step(request, call, is_wanted).inspect(&note).boxed()
+        };
+        stream::iter(calls.into_iter().zip(1..)).map(take).buffered(at_once).collect().await
     }
 
     pub(crate) fn take_step<'a>(
@@ -196,15 +208,17 @@ impl Coordinator {
     }
 
     /// Like [`Coordinator::remove_if_abandoned`], in parallel, and in half of the remaining time. Failures are ignored,
-    /// because the caller then waits at each key.
+    /// because the caller then waits at each key. `has_waited` says whether the blocked steps have waited.
     pub(crate) async fn remove_all_abandoned(
         self: &Arc<Self>,
         request: &Request,
         obstacles: Vec<(ObjectKey, Obstacle)>,
+        has_waited: bool,
     ) {
         let shorter = &Request { deadline: request.deadline - request.time_left() / 2, ..request.clone() };
         let remove = |(key, obstacle): (ObjectKey, Obstacle)| {
-            async move { drop(self.remove_if_abandoned(shorter, &key, obstacle).await) }.boxed()
+            let spared = Activity::spared(has_waited || self.trip_to_all(request, &key).is_zero());
+            async move { drop(self.remove_unless(shorter, &key, obstacle, spared).await) }.boxed()
         };
         let at_once = self.steps_at_once(request, obstacles.iter().map(|(key, _)| key));
         stream::iter(obstacles).for_each_concurrent(at_once, remove).await;
@@ -238,10 +252,7 @@ impl Coordinator {
             let is_stretched = !self.trip_to_all(request, &route.propose.key).is_zero();
             let is_lasting = last_blocker.replace(obstacle.attempt()) == Some(obstacle.attempt());
             if route.propose.command.may_wait() && (is_lasting || is_stretched) {
-                // An attempt that has just ended has probably resolved its intent. A needless abort would restart the
-                // older attempts with the same home.
-                let spared: &[_] =
-                    if is_lasting { &[Activity::Running] } else { &[Activity::Running, Activity::Ended] };
+                let spared = Activity::spared(is_lasting);
                 let shorter =
                     Request { deadline: request.deadline - reserve.min(request.time_left()), ..request.clone() };
                 match Box::pin(self.remove_unless(&shorter, &route.propose.key, (**obstacle).clone(), spared)).await {
