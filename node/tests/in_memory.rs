@@ -159,7 +159,7 @@ struct TestCluster {
     blocking: Arc<InlineBlocking>,
     /// Disturbs the connections of nodes and clients.
     chaos: Option<Arc<Chaos>>,
-    /// Puts each node into a zone of its own, with these round trips between the zones.
+    /// Spreads the nodes over three zones, with these round trips between the zones.
     round_trips: Option<&'static str>,
     /// How long each sync of a writer takes.
     sync_time: Option<Duration>,
@@ -194,7 +194,11 @@ impl TestCluster {
         ];
         let further = self.flags.iter().map(|&(key, value)| (key, value.to_owned()));
         let stretched = self.round_trips.into_iter().flat_map(|delays| {
-            [("zone", format!("z{number}")), ("chaos", "true".to_owned()), ("chaos_round_trip", delays.to_owned())]
+            [
+                ("zone", format!("z{}", (number - 1) % 3 + 1)),
+                ("chaos", "true".to_owned()),
+                ("chaos_round_trip", delays.to_owned()),
+            ]
         });
         let flags = flags.into_iter().chain(further).chain(stretched).map(|(key, value)| (key.to_owned(), value));
         let config = Config::from_settings(&Settings::collect(None, std::iter::empty(), flags)).unwrap();

@@ -483,7 +483,7 @@ impl Peer {
     async fn strict_propose(self, context: CallContext, propose: Propose) -> Result<Decided, RequestError> {
         self.check_cluster().map_err(RequestError::Refused)?;
         let step = self.step("coordinate", &context);
-        let request = self.node.coordinator.request(step.trace(), context.deadline)?;
+        let request = self.node.coordinator.forwarded_by(self.from, step.trace(), context.deadline)?;
         let decided = self.node.coordinator.propose(request, propose).instrument(self.span("propose", &context)).await;
         step.end_with(&decided);
         decided

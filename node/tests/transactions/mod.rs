@@ -161,16 +161,24 @@ async fn add_one(member: &Started, keys: &[ObjectKey]) -> Result<TransactOutcome
     add_one_within(member, keys, Duration::from_secs(2)).await
 }
 
-/// Calls the node directly, because a client would date its request by the real clock.
 async fn add_one_within(
+    member: &Started,
+    keys: &[ObjectKey],
+    limit: Duration,
+) -> Result<TransactOutcome, RequestError> {
+    add_one_named(member, keys, None, limit).await
+}
+
+/// Calls the node directly, because a client would date its request by the real clock.
+async fn add_one_named(
     Started { node, .. }: &Started,
     keys: &[ObjectKey],
+    name: Option<String>,
     limit: Duration,
 ) -> Result<TransactOutcome, RequestError> {
     let add = |key: &ObjectKey| ActionRequest::new(key.clone(), ActionKind::Add { by: 1, min: None, max: None });
     let actions = keys.iter().map(add).collect();
-    let asked =
-        TransactRequest { actions, request_id: new_id(), first_attempt: true, name: None, options: NoOptions {} };
+    let asked = TransactRequest { actions, request_id: new_id(), first_attempt: true, name, options: NoOptions {} };
     let request = node.coordinator.request(Trace::random(), deadline_in(limit)).unwrap();
     node.transactions.transact(request, asked).await
 }

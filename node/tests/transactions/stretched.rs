@@ -1,4 +1,4 @@
-//! Transactions and conditional writes in a cluster whose three nodes are in three regions.
+//! Transactions and conditional writes in a cluster whose nodes are in three regions.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -9,37 +9,73 @@ use starling_core::condition::Condition;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Value;
-use starling_core::transaction::{Action, AttemptId, Fate, Owner, Reply, Step};
+use starling_core::transaction::{Action, AttemptId, Fate, Owner, Reply, Step, Transaction};
+use starling_proto::control::InjectedFaults;
 use starling_proto::data::{PutRequest, RequestError};
 use starling_proto::strict::{Command, Decision, Propose};
 use starling_proto::trace::Trace;
+use starling_proto::transaction::KEY_BUSY;
 use starling_proto::{call_within, deadline_in};
 use starling_storage::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    ATTEMPT, COMMITTED, add_one_within, connect_as_n2, find_key, key, new_id, owner, start, take_step, wait_for_all,
+    ATTEMPT, COMMITTED, add_one_named, add_one_within, connect_as_n2, find_key, key, new_id, owner, start, take_step,
+    value_of, wait_for_all,
 };
 use crate::paused_clock::PausedClock;
-use crate::{RunningClock, Started, TestCluster, stop};
+use crate::{RunningClock, Started, TestCluster, address, stop};
 
 const ROUND_TRIPS: [&str; 2] = ["80ms", "10ms,70ms,80ms"];
 /// The default timeout of requests.
 const DEADLINE: Duration = Duration::from_secs(5);
 
+/// The client sends a second copy at half of the deadline, which would compete with the first.
 #[tokio::test(start_paused = true)]
-async fn a_transaction_of_100_keys_commits_in_time_beside_transfers_from_three_of_them() {
+async fn a_transaction_of_100_keys_commits_in_half_its_time_beside_transfers_from_three_of_them() {
     let _clock = PausedClock::install();
     for round_trips in ROUND_TRIPS {
         let (_, members) = stretched(round_trips).await;
         for (trial, member) in members.iter().cycle().take(9).enumerate() {
             let keys = Vec::from_iter((0..100).map(|number| key(&format!("{trial}-{number:02}"))));
             let payers = Vec::from_iter(members.iter().zip([20, 50, 80].map(|number| keys[number].clone())));
-            let outcome = beside_transfers(&payers, add_one_within(member, &keys, DEADLINE)).await;
+            let outcome = beside_transfers(&payers, add_one_within(member, &keys, DEADLINE / 2)).await;
             assert_eq!(outcome, Ok(COMMITTED), "trial {trial} at {round_trips}");
         }
         join_all(members.into_iter().map(stop)).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_named_transaction_takes_four_trips() {
+    let _clock = PausedClock::install();
+    let (_, members) = stretched("80ms").await;
+    for (number, member) in members.iter().enumerate() {
+        let (keys, began) = (["from", "to"].map(|side| key(&format!("{side}{number}"))), Instant::now());
+        assert_eq!(add_one_named(member, &keys, Some(format!("order {number}")), DEADLINE).await, Ok(COMMITTED));
+        assert_eq!(began.elapsed().as_millis() / 80, 4);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_named_transaction_blocks_no_key_if_its_home_has_just_lost_its_majority() {
+    let _clock = PausedClock::install();
+    let (cluster, members) = stretched_with(6, "80ms").await;
+    let ring = members[0].node.cluster.store.ring().unwrap();
+    let lost = |primaries: &[NodeId]| primaries.iter().filter(|node| node.0 > 4).count();
+    let name = (0..1000).map(|number| format!("order {number}")).find(|name| {
+        let named = Transaction::of_reads([key("any")]).unwrap().named(name, DEADLINE).unwrap();
+        lost(&ring.read().primaries_of(named.home())) == 2
+    });
+    let keys = ["from", "to"].map(|prefix| find_key(&members[0], prefix, |primaries| lost(primaries) == 0));
+    for member in &members[..4] {
+        let faults = InjectedFaults { cut_from: [5, 6].map(address).into(), ..InjectedFaults::default() };
+        member.node.chaos.as_ref().unwrap().set(faults);
+    }
+
+    add_one_named(&members[0], &keys, Some(name.unwrap()), DEADLINE).await.unwrap_err();
+    assert_eq!(add_one_within(&members[0], &keys, DEADLINE).await, Ok(COMMITTED));
+    assert_eq!(value_of(&cluster, &keys[0]).await, "1");
 }
 
 /// A transaction of n3 holds its intent for more than four trips of 70 ms, although n1 has a majority within 10 ms.
@@ -86,6 +122,53 @@ async fn an_attempt_that_resolves_its_own_intent_is_not_aborted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_blocked_retry_stays_with_the_first_primary() {
+    let _clock = PausedClock::install();
+    let (cluster, members) = stretched("80ms").await;
+    let held = find_key(&members[0], "a", |primaries| primaries[0] == NodeId(1));
+    let _running = members[1].node.coordinator.note_running(ATTEMPT);
+    take_step(&connect_as_n2(&cluster).await, &held, Step::Hold(owner(key("home")))).await;
+
+    let retry = PutRequest::new(held, Value::live("apples".into()), new_id());
+    let error = put_within(&members[2], retry, DEADLINE).await.unwrap_err();
+    assert!(matches!(&error, RequestError::Other(error) if error.kind == KEY_BUSY), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_first_retry_waits_for_a_first_primary_that_answers_no_ping() {
+    let _clock = PausedClock::install();
+    let (_, members) = stretched("80ms,80ms,10ms").await;
+    let faults = InjectedFaults { cut_from: [address(1)].into(), ..InjectedFaults::default() };
+    members[2].node.chaos.as_ref().unwrap().set(faults);
+    let time_of_retry = async |prefix| {
+        let key = find_key(&members[0], prefix, |primaries| primaries[0] == NodeId(1));
+        let began = Instant::now();
+        put_within(&members[2], PutRequest::new(key, Value::live("apples".into()), new_id()), DEADLINE).await.unwrap();
+        began.elapsed()
+    };
+    assert!(time_of_retry("a").await > Duration::from_millis(180));
+    assert!(time_of_retry("b").await < Duration::from_millis(180));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_hears_no_other_region_leaves_its_client_time_for_a_retry() {
+    let _clock = PausedClock::install();
+    let (_, members) = stretched("80ms").await;
+    let key = find_key(&members[0], "a", |primaries| primaries[0] == NodeId(1));
+    let put = || PutRequest::new(key.clone(), Value::live("apples".into()), new_id());
+    // The node learns how long its calls usually take.
+    for _ in 0..20 {
+        put_within(&members[0], put(), DEADLINE).await.unwrap();
+    }
+
+    let faults = InjectedFaults { cut_from: [2, 3].map(address).into(), ..InjectedFaults::default() };
+    members[0].node.chaos.as_ref().unwrap().set(faults);
+    let began = Instant::now();
+    put_within(&members[0], put(), Duration::from_secs(2)).await.unwrap_err();
+    assert!(began.elapsed() < Duration::from_millis(1100), "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_conditional_write_across_regions_can_use_more_than_half_of_its_time() {
     let _clock = PausedClock::install();
     let (_, members) = stretched("80ms").await;
@@ -111,12 +194,16 @@ async fn put_within(Started { node, .. }: &Started, put: PutRequest, limit: Dura
     Arc::clone(&node.coordinator).put(request, put, None).await.map(drop)
 }
 
-/// Starts the nodes, and waits until they have measured their distances.
 async fn stretched(round_trips: &'static str) -> (TestCluster, Vec<Started>) {
+    stretched_with(3, round_trips).await
+}
+
+/// Starts the nodes, and waits until they have measured their distances.
+async fn stretched_with(nodes: usize, round_trips: &'static str) -> (TestCluster, Vec<Started>) {
     let wall = Arc::new(RunningClock(Instant::now()));
     let cluster = TestCluster { round_trips: Some(round_trips), wall: Some(wall), ..TestCluster::default() };
-    let members = start(&cluster, &[(); 3].map(|()| MemoryDisk::default())).await;
-    wait_for_all(&members, |member| member.node.cluster.round_trips().len() == 2).await;
+    let members = start(&cluster, &Vec::from_iter((0..nodes).map(|_| MemoryDisk::default()))).await;
+    wait_for_all(&members, |member| member.node.cluster.round_trips().len() == nodes - 1).await;
     (cluster, members)
 }
 

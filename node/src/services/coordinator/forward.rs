@@ -18,7 +18,7 @@ use crate::services::coordinator::route::{Attempt, Forwarded, attempt_of_primary
 use crate::services::coordinator::{Coordinator, Request};
 
 /// A distant primary needs up to this many round trips for a write that reads first.
-const DISTANT_TRIPS: u32 = 8;
+const TRIPS_OF_WRITE: u32 = 8;
 
 impl Coordinator {
     /// `next` is the primary that would get the write after `to`.
@@ -78,7 +78,7 @@ impl Coordinator {
         if put.condition.is_none() && put.options.update.is_none() {
             return patience;
         }
-        patience.max(request.time_left().min(DISTANT_TRIPS * self.cluster.distance_to(primary)))
+        patience.max(request.time_left().min(TRIPS_OF_WRITE * self.cluster.distance_to(primary)))
     }
 
     /// Whether a movable write should try this primary last. A trial write would delay its client, so a silent primary

@@ -175,10 +175,11 @@ impl Coordinator {
         Ok(Request { ring, fences: self.cluster.store.fences(), deadline, trace })
     }
 
-    /// Begins a write that `peer` has forwarded. The usual margin before the deadline is too short for a distant peer.
+    /// Begins a request that `peer` has forwarded. The usual margin before the deadline is too short for a distant peer.
     pub(crate) fn forwarded_by(&self, peer: NodeId, trace: Trace, deadline: Instant) -> Result<Request, NotServing> {
         let request = self.request(trace, deadline)?;
-        let margin = (self.cluster.distance_to(peer) * 9 / 8).min(request.time_left() / 2);
+        // The distance is the lowest round trip, so a usual one is a little longer.
+        let margin = (self.cluster.distance_to(peer) * 9 / 8).min(request.time_left());
         Ok(Request { deadline: request.deadline.min(deadline - margin), ..request })
     }
 

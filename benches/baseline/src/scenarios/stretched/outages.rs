@@ -40,7 +40,8 @@ pub async fn measure(data: &Path, all_delays: &[ZoneDelays]) -> anyhow::Result<S
     }
     Ok(format!(
         "The next table has the longest wait in ms of any client in z2 or z3, after z1 is lost. Each row is one trial. \
-         etcd has an election timeout of 800 ms, and its leader is frozen in place of a cut.\n\n{}",
+         etcd has an election timeout of 800 ms. Its leader is frozen instead of cut off, because its followers \
+         cannot tell the difference.\n\n{}",
         markdown(&rows)
     ))
 }

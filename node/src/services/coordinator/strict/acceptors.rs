@@ -26,6 +26,11 @@ use crate::support::telemetry::labels::LegCall;
 /// A proposer that was overtaken skips this many ballots, because its rival has moved on in the meantime.
 pub(super) const HEAD_START: u64 = 64;
 
+/// A link pings its peer after half a second. So a peer that has sent nothing for this long is not merely slow.
+const SILENT_AFTER: Duration = Duration::from_millis(750);
+/// With less time left than this, a request that waits for silent acceptors should move to another node.
+const TIME_TO_MOVE: Duration = Duration::from_millis(1250);
+
 const NO_ANSWER: Declined = Declined::Failed(Failure::NoAnswer);
 
 pub(super) struct Acceptors<'a> {
@@ -136,7 +141,14 @@ impl<'a> Acceptors<'a> {
         let mut calls: FuturesUnordered<_> = self.primaries.all().into_iter().map(call).collect();
         let mut poll = Poll::of_round(&self.primaries);
         while !poll.is_won() && !poll.is_lost() && !self.is_outdated() {
-            let Ok(next) = timeout(Latency::LEAST, calls.next()).await else { continue };
+            let Ok(next) = timeout(Latency::LEAST, calls.next()).await else {
+                let mut pending = self.primaries.all();
+                pending.retain(|acceptor| self.replicas.iter().all(|report| report.node != *acceptor));
+                if self.give_up_if_cut_off(&pending) {
+                    break;
+                }
+                continue;
+            };
             let Some((by, reply)) = next else { break };
             self.report(by, reply.map(|_| Outcome::Stored));
             self.cut = self.cut.max(reply.unwrap_or_default());
@@ -186,6 +198,9 @@ impl<'a> Acceptors<'a> {
                 pending.push(to);
                 calls.push(node.read_at(to, request, read.clone()).map(move |reply| (to, reply)));
             }
+            if unasked.is_empty() && self.give_up_if_cut_off(&pending) {
+                break;
+            }
             let distances = pending.iter().map(|acceptor| node.cluster.distance_at_most(*acceptor));
             let farthest = distances.max().unwrap_or_default();
             match timeout(margin + farthest, calls.next()).await {
@@ -212,6 +227,22 @@ impl<'a> Acceptors<'a> {
     /// silent acceptor, and block the key's queue meanwhile.
     fn is_outdated(&self) -> bool {
         self.declined.contains(&Failure::Refused(Refusal::OtherLayout).into()) && self.node.is_overtaken(self.request)
+    }
+
+    /// Reports the pending acceptors as failed, if they are all silent and the deadline is near. This node may be cut off
+    /// from the other regions. Its client cannot tell that, and needs a few trips to try another node.
+    fn give_up_if_cut_off(&mut self, pending: &[NodeId]) -> bool {
+        let cluster = &self.node.cluster;
+        let is_silent = |acceptor: &NodeId| {
+            cluster.links.get(*acceptor, Class::Peer).is_some_and(|link| link.is_unanswered_for(SILENT_AFTER))
+        };
+        let is_cut_off = pending.iter().any(|acceptor| !cluster.distance_to(*acceptor).is_zero())
+            && self.request.time_left() < TIME_TO_MOVE
+            && pending.iter().all(is_silent);
+        if is_cut_off {
+            pending.iter().for_each(|acceptor| self.report(*acceptor, Err(NO_ANSWER)));
+        }
+        is_cut_off
     }
 
     fn begin_message(&mut self) {

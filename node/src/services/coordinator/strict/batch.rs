@@ -21,6 +21,7 @@ use starling_proto::strict::{Command, Decided, Decision};
 use tokio::sync::oneshot;
 
 use super::round::{Chosen, CommandResult};
+use super::route::is_retry;
 use super::{majority, tally};
 use crate::runtime::lock;
 use crate::runtime::memory::{ByteBudget, Share};
@@ -211,8 +212,8 @@ impl Batch {
         }
     }
 
-    /// Returns how many commands are blocked for the first time.
-    pub fn answer(&mut self, Chosen { object, results, replicas }: Chosen, parked_for: impl Fn() -> Duration) -> u64 {
+    /// Returns how many commands are blocked for the first time. `trip` is the distance of the farthest primary.
+    pub fn answer(&mut self, Chosen { object, results, replicas }: Chosen, trip: impl Fn() -> Duration) -> u64 {
         let (mut newly_blocked, mut deferred) = (0, Vec::new());
         self.is_blocked = false;
         self.memory = RoundMemory::default();
@@ -231,7 +232,8 @@ impl Batch {
                     continue;
                 }
                 CommandResult::Blocked(obstacle) => {
-                    let wait = if waiter.command.may_wait() { parked_for() } else { Duration::ZERO };
+                    let wait =
+                        if waiter.command.may_wait() { time_parked(&waiter.command, trip()) } else { Duration::ZERO };
                     newly_blocked += u64::from(waiter.parked_until.is_none());
                     // The answer has to arrive before the sender gives up, after half of the remaining time.
                     waiter.parked_until.get_or_insert(Instant::now() + wait.min(waiter.request.time_left() / 4));
@@ -256,7 +258,8 @@ impl Batch {
         self.fail_if(error, |waiter| waiter.command.needs_room());
     }
 
-    /// Fails the commands that give way to another proposer ([`IfOvertaken::Fail`]), after it has filled the batch.
+    /// Fails the commands that give way to another proposer ([`IfOvertaken::Fail`]). That includes the queued ones, so that
+    /// they start no further contest.
     pub fn give_way(&mut self, error: &RequestError) {
         self.fill();
         self.fail_if(error, |waiter| waiter.if_overtaken == IfOvertaken::Fail);
@@ -325,8 +328,9 @@ impl Drop for Batch {
 
 /// How long a command stays parked, if the farthest region is this far away. An intent lasts up to six such trips,
 /// because any region may decide its transaction. A command loses its turn unless it is still parked when the intent ends.
-pub(super) fn time_parked(trip: Duration) -> Duration {
-    MAX_PARKED + 6 * trip
+/// But the sender of a retry waits only briefly, and would start a second proposer.
+pub(super) fn time_parked(command: &Command, trip: Duration) -> Duration {
+    MAX_PARKED + trip * if is_retry(command) { 3 } else { 6 }
 }
 
 /// A command stops waiting this long before its deadline, so that a transaction can still withdraw its commit.

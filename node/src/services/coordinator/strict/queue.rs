@@ -13,7 +13,7 @@ use starling_proto::strict::{Command, Decided, Propose};
 use tokio::sync::oneshot;
 
 use super::acceptors::HEAD_START;
-use super::batch::{Batch, IfOvertaken, Waiter, time_parked};
+use super::batch::{Batch, IfOvertaken, Waiter};
 use super::majority;
 use super::round::NotChosen;
 use crate::services::coordinator::route::outcome_unknown;
@@ -61,8 +61,8 @@ impl Coordinator {
             let request = Request { ring, fences: self.cluster.store.fences(), ..request };
             match self.decide(&request, &key, &mut batch).await {
                 Ok(chosen) => {
-                    let parked_for = || time_parked(self.trip_to_all(&request, &key));
-                    self.counters.transaction_conflicts.add(batch.answer(chosen, parked_for));
+                    let trip = || self.trip_to_all(&request, &key);
+                    self.counters.transaction_conflicts.add(batch.answer(chosen, trip));
                     backoff = Duration::ZERO;
                     head_start = 0;
                 }

@@ -36,7 +36,8 @@ const DISTANT_TRIPS: u32 = 16;
 /// A distant proposer gets this many trips even before a short deadline, because a second proposer would only overtake it.
 const LEAST_DISTANT_TRIPS: u32 = 10;
 
-/// A retry gets only this many trips, because the proposer may be the reason for the retry.
+/// A retry gets only this many trips, because the proposer may be the reason for the retry. That is enough for a forward, a
+/// read, and the [time that a retry is parked](time_parked).
 const RETRY_TRIPS: u32 = 6;
 
 /// The answer of a primary, or the reason why there is none.
@@ -49,15 +50,15 @@ pub(super) struct Route {
     pub is_in_doubt: bool,
     /// Whether a copy that may write is still on its way, or at a silent primary.
     pub has_unanswered_copy: bool,
-    /// Set until a client's dated retry has been sent, because that client has already waited for a primary. The retry skips
+    /// True for a client's dated retry until this node has sent it once. That client has already waited, so the retry skips
     /// a nearby first primary. A distant first primary gets a short time, because the first copy is probably still running.
-    has_waited: bool,
+    is_unsent_retry: bool,
 }
 
 impl Route {
     pub fn new(key: ObjectKey, command: Command) -> Route {
-        let has_waited = is_retry(&command);
-        Route { propose: Propose { key, command }, is_in_doubt: false, has_unanswered_copy: false, has_waited }
+        let is_unsent_retry = is_retry(&command);
+        Route { propose: Propose { key, command }, is_in_doubt: false, has_unanswered_copy: false, is_unsent_retry }
     }
 
     pub fn note_blocked(&mut self, was_proposed: bool) {
@@ -87,7 +88,7 @@ impl Coordinator {
                 Target::ThisNode => attempt_of(self.propose_own(request, route).await),
                 Target::Primary { node, patience } => Box::pin(self.propose_at(node, patience, request, route)).await,
             };
-            route.has_waited = false;
+            route.is_unsent_retry = false;
             let action = routing.step(event, request.time_left());
             if routing.may_be_done() {
                 route.note_doubt(Attempt::Retry);
@@ -104,9 +105,9 @@ impl Coordinator {
 
     fn proposer_plan(&self, request: &Request, route: &Route) -> RoutingPlan {
         let mut nodes = request.ring.read().primaries_of(&route.propose.key);
-        let skips_first_primary = route.has_waited && self.cluster.distance_at_most(nodes[0]).is_zero();
+        let skips_first_primary = route.is_unsent_retry && self.cluster.distance_at_most(nodes[0]).is_zero();
         if self.prefers_nearby(request, nodes[0])
-            && !route.has_waited
+            && !route.is_unsent_retry
             && !self.proposer.is_contended(&route.propose.key)
         {
             // The other primaries keep their order, so that the first primary is next if the nearest one fails.
@@ -149,8 +150,8 @@ impl Coordinator {
         match attempt_of_primary(to, answer) {
             // A primary that cannot reach a majority is of no more use than a silent primary.
             (Event::Silent | Event::Unknown, failed) => {
-                // A retry has had too little time to judge a distant primary.
-                if !route.has_waited || trip.is_zero() {
+                // The short wait of a retry cannot judge a distant primary. Only pings can.
+                if !route.is_unsent_retry || trip.is_zero() {
                     self.note_late(to);
                 }
                 (Event::Silent, failed)
@@ -163,13 +164,13 @@ impl Coordinator {
     fn patience_for(&self, primary: NodeId, command: &Command) -> Duration {
         let link = self.cluster.links.get(primary, Class::Peer);
         let usual = link.map_or(Duration::ZERO, |link| link.slow_after() + ROUND_TRIPS * link.writes.latency.mean());
-        let parked = command.as_step().map_or(Duration::ZERO, |_| time_parked(Duration::ZERO));
+        let parked = command.as_step().map_or(Duration::ZERO, |_| time_parked(command, Duration::ZERO));
         usual.max(MIN_PATIENCE) + parked + time_to_send(command.size())
     }
 
     fn distant_patience_for(&self, primary: NodeId, route: &Route, trip: Duration) -> Duration {
         let command = &route.propose.command;
-        if route.has_waited {
+        if route.is_unsent_retry {
             return MIN_PATIENCE + RETRY_TRIPS * trip + time_to_send(command.size());
         }
         self.patience_for(primary, command) + DISTANT_TRIPS * trip
@@ -187,7 +188,10 @@ impl Coordinator {
         tokio::select! {
             biased;
             answer = self.propose_within(to, patience, request, propose) => answer,
-            () = link.until_silent(MIN_PATIENCE + link.distance_at_most()) => Err(Failure::NoAnswer),
+            () = link.until_silent(MIN_PATIENCE + link.distance_at_most()) => {
+                self.proposer.note_late(to);
+                Err(Failure::NoAnswer)
+            }
         }
     }
 
