@@ -116,7 +116,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
     }
 
     fn visit_item_impl(&mut self, item: &'ast syn::ItemImpl) {
-        let implemented = item.trait_.as_ref().and_then(|(_, path, _)| path.segments.last());
+        let implemented = item.trait_.as_ref().and_then(|(path, _)| path.segments.last());
         if !is_test(&item.attrs) && !implemented.is_some_and(|last| last.ident == "Debug" || last.ident == "Display") {
             visit::visit_item_impl(self, item);
         }
@@ -166,10 +166,12 @@ impl<'ast> Visit<'ast> for Finder<'_> {
     }
 
     fn visit_arm(&mut self, arm: &'ast Arm) {
-        match &arm.guard {
-            Some((_, guard)) if needs_fault(guard) => return,
-            Some((_, guard)) => self.condition(guard),
-            None => {}
+        if let Pat::Guard(guarded) = &arm.pat {
+            if needs_fault(&guarded.guard) {
+                return;
+            }
+            self.condition(&guarded.guard);
+            self.visit_expr(&guarded.guard);
         }
         visit::visit_arm(self, arm);
     }
