@@ -6,14 +6,13 @@
 //! deadline of the attempt.
 //!
 //! Close to the deadline, an attempt pings its node, and stays with the node if it is alive. The answer may be on its way
-//! from a distant node, and a retry would have to do the same work in less time. An attempt does not stay if writes are
-//! known to be quick.
+//! from a distant node, and a retry would have to do the same work in less time. The attempt leaves the node if writes
+//! are usually so quick that a retry has enough time.
 //!
 //! If the connection may have died silently, the attempt sends a second copy of the request over a new connection.
 
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -54,7 +53,8 @@ impl Router {
             call(Arc::clone(&connection), request.call(until)).await
         };
         let is_doubtful = live_since.is_some_and(|then| !connection.has_answered_since(then.into()));
-        let has_two_copies = AtomicBool::new(false);
+        let of_second_copy = OnceLock::new();
+        let newest = || of_second_copy.get().unwrap_or(&connection);
         let answer = async {
             if !is_doubtful {
                 return call_over(Arc::clone(&connection)).await;
@@ -64,8 +64,7 @@ impl Router {
                 let Some(other) = self.pool.another(address, self.cluster(), &connection, round_trip).await else {
                     return std::future::pending().await;
                 };
-                has_two_copies.store(true, Ordering::Relaxed);
-                call_over(other).await
+                call_over(Arc::clone(of_second_copy.get_or_init(|| other))).await
             };
             // Sending over both connections is safe, because a node recognises a duplicate write.
             tokio::select! {
@@ -78,13 +77,13 @@ impl Router {
         let mut ended = connection.wait_for(&mut answer, check.unwrap_or(until).into(), request.deadline.into()).await;
         let mut until = until;
         if check.is_some() && ended.is_err() {
-            (ended, until) = Box::pin(self.wait_if_alive(request, address, &connection, until, answer)).await;
+            (ended, until) = Box::pin(wait_if_alive(request, newest, until, answer)).await;
         }
         // A live node has not failed if an earlier attempt has left it too little time.
         let no_answer = |at: Instant| {
             let error = AttemptError::Unknown(no_answer_within(at.saturating_duration_since(began)));
             let is_cut_short = live_since.is_some() && until == request.deadline;
-            if is_cut_short && self.has_answered_since(address, began) {
+            if is_cut_short && newest().has_answered_since(began.into()) {
                 error
             } else {
                 self.node_failed(address, error)
@@ -100,7 +99,7 @@ impl Router {
             Ok(Err(error)) => self.call_failed(error, address, &connection, || no_answer(until)),
             Err(at) => no_answer(at.into()),
         };
-        let may_still_write = request.access != Access::Read && has_two_copies.load(Ordering::Relaxed);
+        let may_still_write = request.access != Access::Read && of_second_copy.get().is_some();
         if may_still_write && Outcome::of_error(&error) == Outcome::NothingDone {
             return Err(AttemptError::Unknown("refused one of two copies of the request".to_owned()));
         }
@@ -112,33 +111,6 @@ impl Router {
         let (half, left) = (request.patience / 2, request.deadline.saturating_duration_since(end));
         let is_short = !left.is_zero() && left < half && !lock(&self.nodes).is_ample_for_write(address, left);
         end.checked_sub(half).filter(|_| is_short)
-    }
-
-    /// Pings the node and waits until `end`, or until the deadline if the node is alive. Also returns which of the two it was.
-    async fn wait_if_alive<T>(
-        &self,
-        request: &RequestContext,
-        address: &str,
-        connection: &Connection,
-        end: Instant,
-        mut answer: impl Future<Output = T> + Unpin,
-    ) -> (Result<T, tokio::time::Instant>, Instant) {
-        let asked = Instant::now();
-        let ping = self.ping(address, request.patience).then(|()| std::future::pending());
-        let ended = tokio::select! {
-            biased;
-            ended = connection.wait_for(&mut answer, end.into(), request.deadline.into()) => ended,
-            never = ping => never,
-        };
-        if ended.is_ok() || !self.has_answered_since(address, asked) {
-            return (ended, end);
-        }
-        (connection.wait_for(answer, request.deadline.into(), request.deadline.into()).await, request.deadline)
-    }
-
-    /// Asks the pool, because a second copy may have replaced the connection of the attempt.
-    fn has_answered_since(&self, address: &str, then: Instant) -> bool {
-        self.pool.established(address).is_some_and(|open| open.has_answered_since(then.into()))
     }
 
     fn note_answer(self: &Arc<Self>, request: &RequestContext, address: &str, sent: Instant, connection: &Connection) {
@@ -238,6 +210,27 @@ impl Router {
         let members = unreached.filter_map(|report| map.layout().member(report.node));
         members.map(|member| map.address(member)).collect()
     }
+}
+
+/// Pings the node and waits until `end`, or until the deadline if the node is alive. Returns the result, and the time limit
+/// that applied. `newest` is the connection of the attempt's latest copy.
+async fn wait_if_alive<'a, T>(
+    request: &RequestContext,
+    newest: impl Fn() -> &'a Connection,
+    end: Instant,
+    mut answer: impl Future<Output = T> + Unpin,
+) -> (Result<T, tokio::time::Instant>, Instant) {
+    let asked = Instant::now();
+    let ping = newest().ping(request.patience).then(|()| std::future::pending());
+    let ended = tokio::select! {
+        biased;
+        ended = newest().wait_for(&mut answer, end.into(), request.deadline.into()) => ended,
+        never = ping => never,
+    };
+    if ended.is_ok() || !newest().has_answered_since(asked.into()) {
+        return (ended, end);
+    }
+    (newest().wait_for(answer, request.deadline.into(), request.deadline.into()).await, request.deadline)
 }
 
 /// The reason for a timeout. If the deadline left hardly any time, the text does not blame the node.

@@ -76,7 +76,7 @@ impl Router {
     }
 
     /// Never ends if there is no connection yet.
-    pub(super) async fn ping(&self, address: &str, limit: Duration) {
+    async fn ping(&self, address: &str, limit: Duration) {
         let Some(open) = self.pool.established(address) else { return std::future::pending().await };
         open.ping(limit).await;
     }

@@ -49,10 +49,12 @@ impl Nodes {
         };
     }
 
-    /// Whether the node's writes are known to take only a small part of this time.
+    /// Whether the node's writes are known to take only a small part of this time. Never if a node is distant, because
+    /// quick writes may then have waited for one replica only.
     pub fn is_ample_for_write(&self, address: &str, time: Duration) -> bool {
         let answers = self.records.get(address).and_then(|node| node.answers.as_ref());
         answers.is_some_and(|answers| answers.usual * AMPLE_WRITES <= time)
+            && self.records.values().all(|node| node.round_trips.distance().is_zero())
     }
 
     /// Whether a request that begins now should go to another node.
@@ -90,6 +92,9 @@ mod tests {
         answer(&mut nodes, Instant::now(), 3, [5, 80]);
         let is_ample = |address| nodes.is_ample_for_write(address, Duration::from_millis(250));
         assert_eq!(["a", "b", "unknown"].map(is_ample), [true, false, false]);
+
+        while nodes.note_ping("distant", Some(Duration::from_millis(80)), Instant::now()) {}
+        assert!(!nodes.is_ample_for_write("a", Duration::from_millis(250)));
     }
 
     #[test]
