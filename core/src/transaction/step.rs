@@ -16,8 +16,8 @@ use crate::strict::{Attempt, Ballot, Claim, ClaimRefused};
 pub struct Call {
     pub key: ObjectKey,
     pub step: Step,
-    /// Whether the step may wait for an [`Obstacle`] to be removed. A waiting attempt holds only earlier keys, so it
-    /// cannot deadlock.
+    /// Whether the step may wait for an [`Obstacle`] to be removed. Only the last step of a stretch is repeated while
+    /// it is blocked, so waiting attempts cannot deadlock.
     pub may_wait: bool,
 }
 

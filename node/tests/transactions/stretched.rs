@@ -58,7 +58,7 @@ async fn a_named_transaction_takes_four_trips() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_named_transaction_blocks_no_key_if_its_home_has_just_lost_its_majority() {
+async fn a_named_transaction_soon_releases_its_keys_if_its_home_has_just_lost_its_majority() {
     let _clock = PausedClock::install();
     let (cluster, members) = stretched_with(6, "80ms").await;
     let ring = members[0].node.cluster.store.ring().unwrap();
@@ -73,8 +73,13 @@ async fn a_named_transaction_blocks_no_key_if_its_home_has_just_lost_its_majorit
         member.node.chaos.as_ref().unwrap().set(faults);
     }
 
-    add_one_named(&members[0], &keys, Some(name.unwrap()), DEADLINE).await.unwrap_err();
-    assert_eq!(add_one_within(&members[0], &keys, DEADLINE).await, Ok(COMMITTED));
+    let other = async {
+        sleep(Duration::from_millis(300)).await;
+        add_one_within(&members[0], &keys, DEADLINE / 2).await
+    };
+    let (named, other) = tokio::join!(add_one_named(&members[0], &keys, Some(name.unwrap()), DEADLINE), other);
+    named.unwrap_err();
+    assert_eq!(other, Ok(COMMITTED));
     assert_eq!(value_of(&cluster, &keys[0]).await, "1");
 }
 
@@ -166,6 +171,28 @@ async fn a_node_that_hears_no_other_region_leaves_its_client_time_for_a_retry() 
     let began = Instant::now();
     put_within(&members[0], put(), Duration::from_secs(2)).await.unwrap_err();
     assert!(began.elapsed() < Duration::from_millis(1100), "{:?}", began.elapsed());
+}
+
+/// The second and the third write arrive during the first round, so they share the next one.
+#[tokio::test(start_paused = true)]
+async fn a_write_outlasts_a_silence_for_which_a_more_urgent_write_of_its_round_is_given_up() {
+    let _clock = PausedClock::install();
+    let (_, members) = stretched("80ms").await;
+    let key = find_key(&members[0], "a", |primaries| primaries[0] == NodeId(1));
+    let put_at = async |millis, limit| {
+        sleep(Duration::from_millis(millis)).await;
+        put_within(&members[0], PutRequest::new(key.clone(), Value::live("apples".into()), new_id()), limit).await
+    };
+    let silence = async {
+        let chaos = members[0].node.chaos.as_ref().unwrap();
+        sleep(Duration::from_millis(200)).await;
+        chaos.set(InjectedFaults { cut_from: [2, 3].map(address).into(), ..InjectedFaults::default() });
+        sleep(Duration::from_millis(1600)).await;
+        chaos.set(InjectedFaults::default());
+    };
+    let (first, urgent, patient, ()) =
+        tokio::join!(put_at(0, DEADLINE), put_at(120, Duration::from_secs(2)), put_at(120, DEADLINE), silence);
+    assert_eq!((first, urgent.is_err(), patient), (Ok(()), true, Ok(())));
 }
 
 #[tokio::test(start_paused = true)]

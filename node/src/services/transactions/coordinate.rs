@@ -1,7 +1,7 @@
 //! Drives a [`Coordination`] until it has an answer, and then cleans up in the background.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::OptionFuture;
@@ -24,6 +24,8 @@ use crate::support::admission::Admitted;
 /// An attempt that prepares in order waits about 80 ms at each abandoned intent. So if more keys than this are blocked, the
 /// coordinator first looks for abandoned intents on all of them at once.
 const MAX_SERIAL_RECOVERIES: usize = 2;
+/// The time for a read of the home during which the transaction holds its keys.
+const PARALLEL_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Transactions {
     /// Carries out a client's transaction. Call [`Transactions::authorize`] first.
@@ -104,6 +106,11 @@ impl Transactions {
         read.map(|(home, _)| home).map_err(|error| nothing_done(without_read_results(error)))
     }
 
+    async fn read_home_briefly(&self, request: &Request, home: &ObjectKey) -> Result<Object, RequestError> {
+        let deadline = request.deadline.min(Instant::now() + PARALLEL_READ_TIMEOUT);
+        self.read_home(&Request { deadline, ..request.clone() }, home).await
+    }
+
     pub(super) fn first_attempt(&self) -> AttemptId {
         AttemptId { date: self.cluster.expiry_time().now, nonce: rand::random() }
     }
@@ -158,9 +165,11 @@ impl Transactions {
             }
             let calls = coordination.calls();
             let may_wait = calls.last().is_some_and(|call| call.may_wait);
+            let all_wait = calls.iter().all(|call| call.may_wait);
             // The copy of a hedged request would keep its place in the key's queue, and delay all requests behind it.
             let is_wanted = || coordination.is_in_doubt() || !has_caller_left();
-            let read = std::mem::take(&mut reads_home).then(|| self.read_home(request, coordination.home()).boxed());
+            let read =
+                std::mem::take(&mut reads_home).then(|| self.read_home_briefly(request, coordination.home()).boxed());
             let (results, home) =
                 tokio::join!(self.coordinator.take_steps(request, calls, &is_wanted), OptionFuture::from(read));
             if let Some(Err(error)) = home {
@@ -179,7 +188,7 @@ impl Transactions {
             let replies: Vec<_> = results.into_iter().map(Result::ok).collect();
             if blocked > MAX_SERIAL_RECOVERIES {
                 let obstacles = coordination.obstacles_in(&replies);
-                self.coordinator.remove_all_abandoned(request, obstacles, may_wait).boxed().await;
+                self.coordinator.remove_all_abandoned(request, obstacles, all_wait).boxed().await;
             }
             if let Some(ending) = coordination.advance(replies, self.cluster.expiry_time().now) {
                 return (ending, error);

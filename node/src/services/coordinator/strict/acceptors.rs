@@ -29,7 +29,7 @@ pub(super) const HEAD_START: u64 = 64;
 /// A link pings its peer after half a second. So a peer that has sent nothing for this long is not merely slow.
 const SILENT_AFTER: Duration = Duration::from_millis(750);
 /// With less time left than this, a request that waits for silent acceptors should move to another node.
-const TIME_TO_MOVE: Duration = Duration::from_millis(1250);
+pub(super) const TIME_TO_MOVE: Duration = Duration::from_millis(1250);
 
 const NO_ANSWER: Declined = Declined::Failed(Failure::NoAnswer);
 
@@ -54,6 +54,8 @@ pub(super) struct Acceptors<'a> {
     pub declined: Vec<Declined>,
     /// Whether the replies to the last prepare or read prove that its result is chosen.
     pub is_proven: bool,
+    /// Whether a message was given up before the deadline, because the other regions are silent.
+    pub is_cut_off: bool,
     /// The latest open cut among the acceptors that have accepted the proposal.
     pub cut: Option<CutId>,
 }
@@ -92,6 +94,7 @@ impl<'a> Acceptors<'a> {
             replicas: Vec::new(),
             declined: Vec::new(),
             is_proven: false,
+            is_cut_off: false,
             cut: None,
         }
     }
@@ -236,13 +239,13 @@ impl<'a> Acceptors<'a> {
         let is_silent = |acceptor: &NodeId| {
             cluster.links.get(*acceptor, Class::Peer).is_some_and(|link| link.is_unanswered_for(SILENT_AFTER))
         };
-        let is_cut_off = pending.iter().any(|acceptor| !cluster.distance_to(*acceptor).is_zero())
+        self.is_cut_off = pending.iter().any(|acceptor| !cluster.distance_to(*acceptor).is_zero())
             && self.request.time_left() < TIME_TO_MOVE
             && pending.iter().all(is_silent);
-        if is_cut_off {
+        if self.is_cut_off {
             pending.iter().for_each(|acceptor| self.report(*acceptor, Err(NO_ANSWER)));
         }
-        is_cut_off
+        self.is_cut_off
     }
 
     fn begin_message(&mut self) {

@@ -57,7 +57,7 @@ pub(super) enum IfOvertaken {
 }
 
 pub(super) struct Waiter {
-    request: Request,
+    pub request: Request,
     pub command: Command,
     if_overtaken: IfOvertaken,
     /// Whether this is a write that some acceptor may have accepted.
@@ -328,7 +328,7 @@ impl Drop for Batch {
 
 /// How long a command stays parked, if the farthest region is this far away. An intent lasts up to six such trips,
 /// because any region may decide its transaction. A command loses its turn unless it is still parked when the intent ends.
-/// But the sender of a retry waits only briefly, and would start a second proposer.
+/// A retry is parked for only three trips, because its sender would otherwise give up and start a second proposer.
 pub(super) fn time_parked(command: &Command, trip: Duration) -> Duration {
     MAX_PARKED + trip * if is_retry(command) { 3 } else { 6 }
 }

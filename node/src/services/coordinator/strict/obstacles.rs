@@ -47,8 +47,8 @@ enum Activity {
 }
 
 impl Activity {
-    /// The attempts that are not aborted. Unless its intent lasts, an attempt that has just ended has probably resolved
-    /// that intent. A needless abort would restart the older attempts with the same home.
+    /// The activities for which an attempt is not aborted. An attempt that has just ended has probably resolved its intent,
+    /// unless that intent is lasting. A needless abort would restart the older attempts with the same home.
     fn spared(is_lasting: bool) -> &'static [Activity] {
         if is_lasting { &[Activity::Running] } else { &[Activity::Running, Activity::Ended] }
     }

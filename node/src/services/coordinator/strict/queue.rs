@@ -12,7 +12,7 @@ use starling_proto::data::RequestError;
 use starling_proto::strict::{Command, Decided, Propose};
 use tokio::sync::oneshot;
 
-use super::acceptors::HEAD_START;
+use super::acceptors::{HEAD_START, TIME_TO_MOVE};
 use super::batch::{Batch, IfOvertaken, Waiter};
 use super::majority;
 use super::round::NotChosen;
@@ -66,7 +66,7 @@ impl Coordinator {
                     backoff = Duration::ZERO;
                     head_start = 0;
                 }
-                Err(NotChosen { error, was_overtaken }) if was_overtaken || self.is_overtaken(&request) => {
+                Err(NotChosen { error, was_overtaken, .. }) if was_overtaken || self.is_overtaken(&request) => {
                     self.counters.strict_rounds_overtaken.add(1);
                     if !self.is_overtaken(&request) {
                         self.proposer.note_contended(&key);
@@ -86,13 +86,15 @@ impl Coordinator {
                     (backoff, last_error) =
                         ((2 * backoff + Duration::from_millis(1)).min(MAX_BACKOFF).max(2 * took), error);
                 }
-                Err(NotChosen { error, .. }) => {
+                Err(NotChosen { error, is_cut_off, .. }) => {
                     self.counters.quorums_missed.add(1);
                     if is_refused_for(&error, Refusal::DiskFull) && batch.full_disks.is_empty() {
                         batch.note_full_disks(&error);
                     } else {
                         // If the most urgent command has cut the round short, the other commands get another round.
-                        batch.fail_if(&error, |_| !request.time_left().is_zero());
+                        batch.fail_if(&error, |waiter| {
+                            !request.time_left().is_zero() && (!is_cut_off || waiter.request.time_left() < TIME_TO_MOVE)
+                        });
                         batch.full_disks.clear();
                     }
                     last_error = error;

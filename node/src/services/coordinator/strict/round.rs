@@ -47,6 +47,8 @@ pub(super) struct NotChosen {
     pub error: RequestError,
     /// Whether another proposer, a GC round or a new epoch came in between. Another round may then succeed.
     pub was_overtaken: bool,
+    /// See [`Acceptors::is_cut_off`].
+    pub is_cut_off: bool,
 }
 
 impl CommandResult {
@@ -65,7 +67,7 @@ impl CommandResult {
 
 impl From<RequestError> for NotChosen {
     fn from(error: RequestError) -> NotChosen {
-        NotChosen { error, was_overtaken: false }
+        NotChosen { error, was_overtaken: false, is_cut_off: false }
     }
 }
 
@@ -211,7 +213,8 @@ fn is_lock(key: &ObjectKey) -> bool {
     key.bucket().properties().holds_locks()
 }
 
-fn not_chosen(request: &Request, key: &ObjectKey, Acceptors { declined, replicas, .. }: Acceptors) -> NotChosen {
+fn not_chosen(request: &Request, key: &ObjectKey, acceptors: Acceptors) -> NotChosen {
+    let Acceptors { declined, replicas, is_cut_off, .. } = acceptors;
     let was_overtaken = declined.iter().any(|declined| match declined {
         Declined::Overtaken(_) | Declined::Collected(_) => true,
         Declined::Failed(failure) => *failure == Failure::Refused(Refusal::OtherLayout),
@@ -227,5 +230,5 @@ fn not_chosen(request: &Request, key: &ObjectKey, Acceptors { declined, replicas
     } else {
         RequestError::ReadQuorumNotMet { quorum: majority(&request.ring, key), counted: tally(&replicas), replicas }
     };
-    NotChosen { error, was_overtaken }
+    NotChosen { error, was_overtaken, is_cut_off }
 }
