@@ -6,8 +6,8 @@
 //! deadline of the attempt.
 //!
 //! Close to the deadline, an attempt pings its node, and stays with the node if it is alive. The answer may be on its way
-//! from a distant node, and a retry would have to do the same work in less time. The attempt leaves the node if writes
-//! are usually so quick that a retry has enough time.
+//! from a distant node, and a retry would have to do the same work in less time. The attempt skips this check if no node is
+//! distant and writes are usually so quick that a retry has enough time.
 //!
 //! If the connection may have died silently, the attempt sends a second copy of the request over a new connection.
 
@@ -53,8 +53,8 @@ impl Router {
             call(Arc::clone(&connection), request.call(until)).await
         };
         let is_doubtful = live_since.is_some_and(|then| !connection.has_answered_since(then.into()));
-        let of_second_copy = OnceLock::new();
-        let newest = || of_second_copy.get().unwrap_or(&connection);
+        let second_connection = OnceLock::new();
+        let newest = || second_connection.get().unwrap_or(&connection);
         let answer = async {
             if !is_doubtful {
                 return call_over(Arc::clone(&connection)).await;
@@ -64,7 +64,7 @@ impl Router {
                 let Some(other) = self.pool.another(address, self.cluster(), &connection, round_trip).await else {
                     return std::future::pending().await;
                 };
-                call_over(Arc::clone(of_second_copy.get_or_init(|| other))).await
+                call_over(Arc::clone(second_connection.get_or_init(|| other))).await
             };
             // Sending over both connections is safe, because a node recognises a duplicate write.
             tokio::select! {
@@ -99,7 +99,7 @@ impl Router {
             Ok(Err(error)) => self.call_failed(error, address, &connection, || no_answer(until)),
             Err(at) => no_answer(at.into()),
         };
-        let may_still_write = request.access != Access::Read && of_second_copy.get().is_some();
+        let may_still_write = request.access != Access::Read && second_connection.get().is_some();
         if may_still_write && Outcome::of_error(&error) == Outcome::NothingDone {
             return Err(AttemptError::Unknown("refused one of two copies of the request".to_owned()));
         }

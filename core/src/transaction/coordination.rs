@@ -7,8 +7,8 @@
 //!
 //! With distant primaries, one key after the other takes too long. So later attempts prepare in *stretches*. The keys
 //! of a stretch are prepared in parallel, and a stretch ends at a key that has blocked the transaction before. A small
-//! transaction waits only at the end of a stretch, so it holds no later key while it waits. Each conflict adds an end, so a
-//! transaction has at most one conflict for each key.
+//! transaction waits only at the end of a stretch, so it holds no later key while it waits. Each of its conflicts adds
+//! all blocked keys as ends, so it has at most one conflict for each key.
 //!
 //! A *large* transaction would have too many stretches. So each of its conflicts adds only the first blocked key as an end,
 //! and its later attempts also wait inside a stretch. Those waits could form a cycle, so a prepare inside a stretch is not

@@ -175,7 +175,7 @@ async fn a_node_that_hears_no_other_region_leaves_its_client_time_for_a_retry() 
 
 /// The second and the third write arrive during the first round, so they share the next one.
 #[tokio::test(start_paused = true)]
-async fn a_write_outlasts_a_silence_for_which_a_more_urgent_write_of_its_round_is_given_up() {
+async fn a_write_with_time_left_succeeds_after_its_round_is_given_up_for_a_more_urgent_write() {
     let _clock = PausedClock::install();
     let (_, members) = stretched("80ms").await;
     let key = find_key(&members[0], "a", |primaries| primaries[0] == NodeId(1));

@@ -49,8 +49,8 @@ impl Nodes {
         };
     }
 
-    /// Whether the node's writes are known to take only a small part of this time. Never if a node is distant, because
-    /// quick writes may then have waited for one replica only.
+    /// Whether the node's writes are known to take only a small part of this time. False if any node is distant: the
+    /// measured writes may have waited for only one replica, and the next write may have to cross regions.
     pub fn is_ample_for_write(&self, address: &str, time: Duration) -> bool {
         let answers = self.records.get(address).and_then(|node| node.answers.as_ref());
         answers.is_some_and(|answers| answers.usual * AMPLE_WRITES <= time)

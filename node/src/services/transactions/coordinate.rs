@@ -24,7 +24,8 @@ use crate::support::admission::Admitted;
 /// An attempt that prepares in order waits about 80 ms at each abandoned intent. So if more keys than this are blocked, the
 /// coordinator first looks for abandoned intents on all of them at once.
 const MAX_SERIAL_RECOVERIES: usize = 2;
-/// The time for a read of the home during which the transaction holds its keys.
+/// The timeout for a read of the home that runs in parallel with the first prepares. It is short, because the transaction
+/// holds its keys meanwhile.
 const PARALLEL_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Transactions {
@@ -149,7 +150,7 @@ impl Transactions {
         let mut reads_home = false;
         if !self.coordinator.trip_to_majority(request, coordination.home()).is_zero() {
             coordination = coordination.in_stretches();
-            // Across regions, a read before the first prepares would cost a trip.
+            // Across regions, the home is read in parallel with the first prepares, because an earlier read costs a trip.
             reads_home = coordination.is_named();
         }
         let mut running = self.coordinator.note_running(coordination.attempt());

@@ -26,7 +26,8 @@ use crate::support::telemetry::labels::LegCall;
 /// A proposer that was overtaken skips this many ballots, because its rival has moved on in the meantime.
 pub(super) const HEAD_START: u64 = 64;
 
-/// A link pings its peer after half a second. So a peer that has sent nothing for this long is not merely slow.
+/// A link pings its peer when a call has had no answer for 500 ms. So a peer that sends nothing for this long after a call
+/// has missed a ping too, and is not merely slow.
 const SILENT_AFTER: Duration = Duration::from_millis(750);
 /// With less time left than this, a request that waits for silent acceptors should move to another node.
 pub(super) const TIME_TO_MOVE: Duration = Duration::from_millis(1250);

@@ -47,8 +47,9 @@ enum Activity {
 }
 
 impl Activity {
-    /// The activities for which an attempt is not aborted. An attempt that has just ended has probably resolved its intent,
-    /// unless that intent is lasting. A needless abort would restart the older attempts with the same home.
+    /// The activities for which an attempt is not aborted. `is_lasting` means that its intent has probably outlasted the
+    /// attempt. Otherwise an attempt that has ended is spared too, because it has probably just resolved its intent.
+    /// A needless abort would restart the older attempts with the same home.
     fn spared(is_lasting: bool) -> &'static [Activity] {
         if is_lasting { &[Activity::Running] } else { &[Activity::Running, Activity::Ended] }
     }
@@ -208,7 +209,7 @@ impl Coordinator {
     }
 
     /// Like [`Coordinator::remove_if_abandoned`], in parallel, and in half of the remaining time. Failures are ignored,
-    /// because the caller then waits at each key. `has_waited` says whether the blocked steps have waited.
+    /// because the caller then waits at each key. `has_waited` is true if all steps were allowed to wait.
     pub(crate) async fn remove_all_abandoned(
         self: &Arc<Self>,
         request: &Request,

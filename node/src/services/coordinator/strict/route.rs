@@ -150,7 +150,7 @@ impl Coordinator {
         match attempt_of_primary(to, answer) {
             // A primary that cannot reach a majority is of no more use than a silent primary.
             (Event::Silent | Event::Unknown, failed) => {
-                // The short wait of a retry cannot judge a distant primary. Only pings can.
+                // A retry waits too briefly to show that a distant primary is late. Only an unanswered ping shows that.
                 if !route.is_unsent_retry || trip.is_zero() {
                     self.note_late(to);
                 }
