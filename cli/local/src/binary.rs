@@ -105,6 +105,8 @@ mod tests {
         assert_eq!(places.find().unwrap(), in_path);
         let built = program_in(&dir.path().join("target/debug"));
         assert_eq!(places.find().unwrap(), built);
+        let above = program_in(&dir.path().join("target/debug/build/package/hash"));
+        assert_eq!(places.find().unwrap(), above);
         places.variable = Some("/nowhere".into());
         assert!(places.find().unwrap_err().to_string().contains("STARLING_NODE_BIN = /nowhere"));
         places.explicit = Some(in_path.clone());
