@@ -26,10 +26,12 @@ pub struct StretchedEtcd {
 
 impl StretchedEtcd {
     pub async fn start(dir: &Path, delays: ZoneDelays) -> anyhow::Result<StretchedEtcd> {
-        let addresses = free_addresses(2 * NODES)?;
-        let (for_clients, for_peers) = addresses.split_at(NODES);
-        let relay =
-            |member: usize| Relay::start(0, vec![for_peers[member].to_string()], delay_of_relay(delays, member));
+        // A relay that chose its own port could take a port that a member has not opened yet.
+        let addresses = free_addresses(3 * NODES)?;
+        let [for_clients, for_peers, for_relays] = [0, 1, 2].map(|part| &addresses[part * NODES..][..NODES]);
+        let relay = |member: usize| {
+            Relay::start(for_relays[member].port(), vec![for_peers[member].to_string()], delay_of_relay(delays, member))
+        };
         let relays = try_join_all((0..NODES).map(relay)).await?;
         let advertised: Vec<_> = relays.iter().map(Relay::address).collect();
         let commands = (0..NODES).map(|member| {
