@@ -26,7 +26,8 @@ pub struct StretchedEtcd {
 
 impl StretchedEtcd {
     pub async fn start(dir: &Path, delays: ZoneDelays) -> anyhow::Result<StretchedEtcd> {
-        // A relay that chose its own port could take a port that a member has not opened yet.
+        // Choose the relays' ports together with the members' ports. A relay that bound port 0 could get a port that was
+        // chosen for a member, before that member has opened it.
         let addresses = free_addresses(3 * NODES)?;
         let [for_clients, for_peers, for_relays] = [0, 1, 2].map(|part| &addresses[part * NODES..][..NODES]);
         let relay = |member: usize| {
