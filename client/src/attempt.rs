@@ -18,33 +18,43 @@ use crate::error::{Attempt, ClientError, Error, ErrorKind};
 pub(crate) const PENALTY: Duration = Duration::from_secs(2);
 
 /// Why an attempt failed. The variants differ in what the retries may do.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum AttemptError {
     /// Try another node. This node could not be reached, so the attempt put no load on it.
+    #[error("{0}")]
     Unreachable(String),
     /// Try another node. This node has left the cluster, or is drained or starting, so it has asked no replica.
+    #[error("{0}")]
     NotServing(String),
     /// Try another node. Nothing was done.
+    #[error("{0}")]
     NotDone(String),
     /// Try another node. The request may have been carried out.
+    #[error("{0}")]
     Unknown(String),
     /// Try another node, or this one after `retry_after`. Nothing was done.
+    #[error("is overloaded")]
     Overloaded { retry_after: Duration },
     /// Try another node. This node is too old for the request, or has a fault, perhaps only in its copy of one key.
     /// Nothing was done.
+    #[error("{0}")]
     Fault(Error),
     /// Try again after a pause. A write may have been carried out.
+    #[error("{error}")]
     MissedQuorum {
         error: ClientError,
         /// Replicas that this node could not reach. The client can perhaps reach them.
         unreached: Vec<String>,
     },
     /// Try another node. This one has a bad certificate, or disagrees with the client about TLS. Nothing was done.
+    #[error("{0}")]
     Insecure(ClientError),
     /// Try this node once more, over a new connection. The login of the old connection is no longer valid. Nothing was
     /// done.
+    #[error("{0}")]
     LoginEnded(ClientError),
     /// Do not try again: every node would refuse this request.
+    #[error("{0}")]
     Final(Error),
 }
 

@@ -19,7 +19,9 @@ impl Router {
         for address in due {
             let router = Arc::clone(self);
             tokio::spawn(async move {
+                let sent = Instant::now();
                 if router.is_back(&address).await {
+                    router.measure_after_probe(&address, sent).await;
                     lock(&router.nodes).probed(&address, Instant::now());
                 } else {
                     router.look_up_addresses().await;

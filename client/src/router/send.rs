@@ -101,7 +101,7 @@ impl Router {
         };
         let may_still_write = request.access != Access::Read && second_connection.get().is_some();
         if may_still_write && Outcome::of_error(&error) == Outcome::NothingDone {
-            return Err(AttemptError::Unknown("refused one of two copies of the request".to_owned()));
+            return Err(AttemptError::Unknown(format!("refused one of two copies of the request: {error}")));
         }
         Err(error)
     }

@@ -1,6 +1,7 @@
 //! How the client reacts to nodes that fail in different ways.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -127,7 +128,7 @@ async fn a_refusal_of_a_hedge_that_was_sent_over_two_connections_leaves_the_outc
                 tokio::task::block_in_place(|| *hedged.wait());
             }
             hedged.get_or_init(|| ());
-            Some(Err(RequestError::Invalid("refused".to_owned())))
+            Some(Err(RequestError::Invalid(format!("the reason of node {place}"))))
         };
         let forgotten = if place == 0 { Arc::default() } else { Arc::clone(&firewall) };
         MockNode { script: Some(Arc::new(script)), forgotten, ..node }
@@ -139,7 +140,38 @@ async fn a_refusal_of_a_hedge_that_was_sent_over_two_connections_leaves_the_outc
     firewall.notify_waiters();
     let result = bucket.put("k", "v").send().await;
     hedged.get_or_init(|| ());
-    assert_eq!(result.unwrap_err().kind(), ErrorKind::OutcomeUnknown);
+    let error = result.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::OutcomeUnknown);
+    assert!(error.to_string().contains("the reason of node 1"), "{error}");
+}
+
+/// One node is 20 ms away. The hedge always wins against it, so no request ever measures that node.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_distant_node_that_loses_to_a_hedge_is_measured_before_it_gets_another_request() {
+    let (pings, requests) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let guard: Guard = Arc::new({
+        let (pings, requests) = (Arc::clone(&pings), Arc::clone(&requests));
+        move |_, method| {
+            tokio::task::block_in_place(|| std::thread::sleep(Duration::from_millis(20)));
+            pings.fetch_add(usize::from(method == "DataService.layout"), Ordering::Relaxed);
+            requests.fetch_add(usize::from(method == "DataService.get"), Ordering::Relaxed);
+            None
+        }
+    });
+    let node = |place, node| match place {
+        0 => MockNode { behaviour: Behaviour::IsSilent, guard: Arc::clone(&guard), ..node },
+        _ => node,
+    };
+    // With this patience, a stall of the machine causes no hedge.
+    let client = Client::builder([start(2, node).await.0]).patience(Duration::from_secs(7)).connect().await.unwrap();
+    let bucket = client.strict("b").unwrap();
+    let mut turns = tokio::time::interval(Duration::from_millis(20));
+    for key in (0..1000).take_while(|_| pings.load(Ordering::Relaxed) < 9) {
+        turns.tick().await;
+        bucket.get(format!("k{key}")).await.unwrap();
+        assert!(requests.load(Ordering::Relaxed) <= 1, "after {pings:?} pings");
+    }
+    assert!(pings.load(Ordering::Relaxed) >= 9, "{pings:?}");
 }
 
 /// The nodes that get a conditional put before its deadline, if no node answers it.

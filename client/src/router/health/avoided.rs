@@ -31,8 +31,9 @@ impl Nodes {
     }
 
     /// Records that the node has answered a probe. A request still has to test the node, because its disk may hang.
+    /// The node stays avoided while pings measure its distance. Otherwise requests would take it for a near node.
     pub fn probed(&mut self, address: &str, now: Instant) {
-        if self.is_unreachable(address) {
+        if self.is_unreachable(address) && !self.record(address).is_pinged {
             self.refused(address, now);
         }
     }
@@ -97,6 +98,20 @@ mod tests {
         assert!(avoided.avoids("a:1", now), "the next request does not wait for it");
         avoided.answered("a:1");
         avoided.begin_trial("a:1", now);
+        assert!(!avoided.avoids("a:1", now));
+    }
+
+    #[test]
+    fn a_probe_releases_a_node_only_after_its_distance_is_measured() {
+        let (mut avoided, now, trip) = (Nodes::default(), Instant::now(), Duration::from_millis(80));
+        avoided.failed("a:1", now);
+        avoided.note_call("a:1", now, now + trip);
+        assert!(avoided.begin_pings("a:1"));
+        while avoided.note_ping("a:1", Some(trip), now) {
+            avoided.probed("a:1", now);
+            assert!(avoided.avoids("a:1", now));
+        }
+        avoided.probed("a:1", now);
         assert!(!avoided.avoids("a:1", now));
     }
 
