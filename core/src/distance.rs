@@ -12,6 +12,8 @@ const WINDOW: Duration = Duration::from_secs(300);
 const PINGS: u8 = 8;
 /// The pause before each ping that [`RoundTrips::needs_ping`] asks for, so that one stall cannot delay them all.
 pub const PING_INTERVAL: Duration = Duration::from_millis(100);
+/// A node that takes over a write needs a forward, a read and two more trips.
+const TRIPS_OF_SECOND_NODE: u32 = 4;
 
 /// The recent round trips to one node.
 #[derive(Debug, Clone, Default)]
@@ -84,6 +86,12 @@ impl Window {
     }
 }
 
+/// How long to wait for a node that answers pings, if a step of the write takes one `trip`. A wait that would leave a
+/// second node too little time to finish lasts until the deadline instead.
+pub fn patience_for_live_node(patience: Duration, trip: Duration, time_left: Duration) -> Duration {
+    if time_left < patience + TRIPS_OF_SECOND_NODE * trip { time_left } else { patience }
+}
+
 /// The distance of a node with this round trip.
 pub fn rounded(round_trip: Duration) -> Duration {
     STEP * u32::try_from(round_trip.as_millis() / STEP.as_millis()).unwrap_or(u32::MAX)
@@ -116,6 +124,12 @@ mod tests {
         let (mut node, now) = (RoundTrips::default(), Instant::now());
         [900, 4, 900].into_iter().for_each(|took| node.note_call(MS * took, now));
         assert!(node.distance().is_zero() && !node.needs_ping());
+    }
+
+    #[test]
+    fn a_live_node_is_left_only_if_a_second_node_has_time_to_finish() {
+        let wait = |trip, time_left| patience_for_live_node(MS * 600, MS * trip, MS * time_left).as_millis();
+        assert_eq!([wait(80, 2000), wait(80, 900), wait(80, 500), wait(0, 900)], [600, 900, 500, 600]);
     }
 
     #[test]

@@ -89,7 +89,13 @@ impl Survey {
         if fault::is_on(Fault::CountCopyAsVote) && self.held().all(|held| held.ballot == ballot) {
             return Some(highest);
         }
-        (self.proves(highest) && self.held().all(|held| held.prepared <= ballot)).then_some(highest)
+        (self.proves(highest) && !self.shows_half_done_write()).then_some(highest)
+    }
+
+    /// Whether an acceptor has promised a ballot above all states in the replies. Once a majority has replied, only a round
+    /// can answer such a read, because the other acceptors are too few to prove a higher state.
+    pub fn shows_half_done_write(&self) -> bool {
+        self.held().map(|held| held.prepared).max() > self.held().map(|held| held.ballot).max()
     }
 
     /// Whether the votes in the replies prove that a state is chosen.

@@ -1,5 +1,6 @@
 //! Transactions in states that need exact timing. All tests run in paused time.
 
+mod distant_proposers;
 mod stretched;
 
 use std::time::Duration;

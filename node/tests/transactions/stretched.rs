@@ -28,7 +28,7 @@ use crate::{RunningClock, Started, TestCluster, address, stop};
 
 const ROUND_TRIPS: [&str; 2] = ["80ms", "10ms,70ms,80ms"];
 /// The default timeout of requests.
-const DEADLINE: Duration = Duration::from_secs(5);
+pub(super) const DEADLINE: Duration = Duration::from_secs(5);
 
 /// The client sends a second copy at half of the deadline, which would compete with the first.
 #[tokio::test(start_paused = true)]
@@ -216,12 +216,16 @@ async fn a_conditional_write_across_regions_can_use_more_than_half_of_its_time()
     assert!(matches!(refusal, RequestError::ConditionNotMet(_)), "{refusal}");
 }
 
-async fn put_within(Started { node, .. }: &Started, put: PutRequest, limit: Duration) -> Result<(), RequestError> {
+pub(super) async fn put_within(
+    Started { node, .. }: &Started,
+    put: PutRequest,
+    limit: Duration,
+) -> Result<(), RequestError> {
     let request = node.coordinator.request(Trace::random(), deadline_in(limit)).unwrap();
     Arc::clone(&node.coordinator).put(request, put, None).await.map(drop)
 }
 
-async fn stretched(round_trips: &'static str) -> (TestCluster, Vec<Started>) {
+pub(super) async fn stretched(round_trips: &'static str) -> (TestCluster, Vec<Started>) {
     stretched_with(3, round_trips).await
 }
 

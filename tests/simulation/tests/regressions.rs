@@ -150,6 +150,16 @@ fn the_refusal_of_a_distant_primary_arrives_before_the_deadline() {
 }
 
 #[test]
+fn a_request_across_regions_meets_a_short_deadline_while_the_ring_switches() {
+    assert!(passes(&["--stretched", "--seed=308071"]));
+}
+
+#[test]
+fn a_removal_across_regions_is_refused_in_time_after_tombstone_gc_has_removed_its_key() {
+    assert!(passes(&["--stretched", "--seed=308238"]));
+}
+
+#[test]
 fn a_new_client_waits_for_an_answer_that_is_on_its_way_from_another_region() {
     assert!(passes(&["--stretched", "--seed=305652"]));
     assert!(passes(&["--stretched", "--seed=305938"]));

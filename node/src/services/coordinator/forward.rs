@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join;
+use starling_core::distance::patience_for_live_node;
 use starling_core::ids::NodeId;
 use starling_core::report::Failure;
 use starling_core::silence::time_to_replicate;
@@ -78,7 +79,8 @@ impl Coordinator {
         if put.condition.is_none() && put.options.update.is_none() {
             return patience;
         }
-        patience.max(request.time_left().min(TRIPS_OF_WRITE * self.cluster.distance_to(primary)))
+        let trip = self.cluster.distance_to(primary);
+        patience.max(patience_for_live_node(patience.max(TRIPS_OF_WRITE * trip), trip, request.time_left()))
     }
 
     /// Whether a movable write should try this primary last. A trial write would delay its client, so a silent primary

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::FutureExt as _;
 use starling_core::datatype::{TypedWrite, Update, UpdateAttempt, is_ttl_applied, must_read_first};
 use starling_core::expiry::ExpiryTime;
 use starling_core::fault::{self, Fault};
-use starling_core::ids::NodeId;
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::object::Object;
 use starling_core::quorum::Level;
@@ -74,7 +74,7 @@ impl Coordinator {
         };
         let weight = own_weight.max(found.weight());
         if !own_clock.covers_all(found.clock()) {
-            self.merge_into_own_copy(request, put.key.clone(), found).await.map_err(|error| match error {
+            self.catch_up(request, put.key.clone(), found).await.map_err(|error| match error {
                 StoreError::Refused(refusal) => RequestError::Refused(refusal),
                 StoreError::Damaged(_) | StoreError::Unknown | StoreError::Write(_) => {
                     RequestError::Refused(Refusal::Damaged)
@@ -92,22 +92,38 @@ impl Coordinator {
     }
 
     /// If this node has refused a removal because its copy is behind the context, it catches up and tries again (R21). It reads at
-    /// the request's quorum first, so that a silent primary delays only the removals that need its copy.
+    /// the request's quorum first, so that a silent primary delays only the removals that need its copy. Across regions,
+    /// the read of all primaries begins at the same time, which saves a trip.
     pub(super) async fn retry_if_behind(
         self: &Arc<Self>,
         request: &Request,
         put: &PutRequest,
         mut own: Attempt,
     ) -> Attempt {
-        for (r, pr) in [(put.r, Level::Default), (Level::All, Level::All)] {
+        if !is_behind(&own) {
+            return own;
+        }
+        let read = |r, pr| {
             let get = GetRequest { r, pr, ..GetRequest::new(put.key.clone()) };
-            if !is_behind(&own) || !self.catch_up(request, get).await {
+            Arc::clone(self).read(request.clone(), get).map(Result::ok).boxed()
+        };
+        let primaries = request.ring.read().primaries_of(&put.key);
+        let mut read_of_all = read(Level::All, Level::All);
+        if !self.trip_to_all(request, &put.key).is_zero() && primaries.iter().all(|node| self.is_responsive(*node)) {
+            // A task lets the read finish even if it is not needed. Otherwise its peers would seem silent.
+            read_of_all = self.cluster.tasks.spawn_for_request(read_of_all).map(|read| read.ok().flatten()).boxed();
+        }
+        for read in [read(put.r, Level::Default), read_of_all] {
+            let Some(found) = read.await else { return own };
+            if self.catch_up(request, put.key.clone(), found.answer.object).await.is_err() {
                 return own;
             }
             own = attempt_of(self.coordinate(request.clone(), put.clone(), OwnCopy::CaughtUp).await);
+            if !is_behind(&own) {
+                return own;
+            }
         }
-        let has_hints = |primary: &NodeId| self.cluster.has_pending_hints(*primary);
-        if !is_behind(&own) || request.ring.read().primaries_of(&put.key).iter().any(has_hints) {
+        if primaries.iter().any(|primary| self.cluster.has_pending_hints(*primary)) {
             return own;
         }
         // Most likely, tombstone GC has removed the key since the read. No retry could succeed then.
@@ -115,14 +131,12 @@ impl Coordinator {
         attempt_of(Err(RequestError::other(STALE_CONTEXT, Effect::NothingDone, message)))
     }
 
-    /// Merges the result of a read into this node's copy. Returns false if that has failed.
-    async fn catch_up(self: &Arc<Self>, request: &Request, get: GetRequest) -> bool {
-        let key = get.key.clone();
-        let Ok(found) = Box::pin(Arc::clone(self).read(request.clone(), get)).await else { return false };
-        self.merge_into_own_copy(request, key, found.answer.object).await.is_ok()
-    }
-
-    async fn merge_into_own_copy(&self, request: &Request, key: ObjectKey, object: Object) -> Result<(), StoreError> {
+    /// Merges the result of a read into this node's copy.
+    async fn catch_up(&self, request: &Request, key: ObjectKey, object: Object) -> Result<(), StoreError> {
+        // If tombstone GC has just removed the key, the store would refuse even an empty merge.
+        if object.is_unwritten() {
+            return Ok(());
+        }
         let (epoch, layout) = (request.ring.epoch(), request.ring.read());
         let role = match request.ring.primaries(&key).all() {
             primaries if primaries.contains(&self.cluster.id()) => Role::Primary,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt as _, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use starling_core::cut::CutId;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
@@ -33,6 +33,7 @@ const SILENT_AFTER: Duration = Duration::from_millis(750);
 pub(super) const TIME_TO_MOVE: Duration = Duration::from_millis(1250);
 
 const NO_ANSWER: Declined = Declined::Failed(Failure::NoAnswer);
+const OTHER_EPOCH: Declined = Declined::Failed(Failure::Refused(Refusal::OtherLayout));
 
 pub(super) struct Acceptors<'a> {
     node: &'a Arc<Coordinator>,
@@ -55,6 +56,8 @@ pub(super) struct Acceptors<'a> {
     pub declined: Vec<Declined>,
     /// Whether the replies to the last prepare or read prove that its result is chosen.
     pub is_proven: bool,
+    /// Whether the last prepare or read has failed because the epoch has ended. A further message would fail too.
+    pub has_epoch_ended: bool,
     /// Whether a message was given up before the deadline, because the other regions are silent.
     pub is_cut_off: bool,
     /// The latest open cut among the acceptors that have accepted the proposal.
@@ -95,6 +98,7 @@ impl<'a> Acceptors<'a> {
             replicas: Vec::new(),
             declined: Vec::new(),
             is_proven: false,
+            has_epoch_ended: false,
             is_cut_off: false,
             cut: None,
         }
@@ -127,7 +131,7 @@ impl<'a> Acceptors<'a> {
         let ring = &self.request.ring;
         self.node.proposer.note_ballot(ring.epoch(), Ballot::of(&self.known));
         let Some(ballot) = self.node.proposer.next_ballot(ring.epoch()) else {
-            self.declined.push(Failure::Refused(Refusal::OtherLayout).into());
+            self.declined.push(OTHER_EPOCH);
             return None;
         };
         let prepare = Prepare { ballot, gc_fence: self.request.gc_fence_of(self.key) };
@@ -145,7 +149,7 @@ impl<'a> Acceptors<'a> {
         let mut calls: FuturesUnordered<_> = self.primaries.all().into_iter().map(call).collect();
         let mut poll = Poll::of_round(&self.primaries);
         while !poll.is_won() && !poll.is_lost() && !self.is_outdated() {
-            let Ok(next) = timeout(Latency::LEAST, calls.next()).await else {
+            let Ok(next) = timeout(Latency::LEAST, self.next_reply(&mut calls)).await else {
                 let mut pending = self.primaries.all();
                 pending.retain(|acceptor| self.replicas.iter().all(|report| report.node != *acceptor));
                 if self.give_up_if_cut_off(&pending) {
@@ -190,8 +194,11 @@ impl<'a> Acceptors<'a> {
         let mut asks_all = self.asks_all;
         while result(&survey, &self.known).is_none() && !survey.is_lost() && !self.is_outdated() {
             if survey.is_won() {
-                // Skip distant acceptors that are probably down. A round is faster than waiting for them.
-                let may_help = |to: &NodeId| node.cluster.distance_to(*to).is_zero() || node.is_responsive(*to);
+                // Skip a distant acceptor if it is probably down, or if a half-done write needs a round anyway.
+                let may_help = |to: &NodeId| {
+                    node.cluster.distance_to(*to).is_zero()
+                        || (node.is_responsive(*to) && !survey.shows_half_done_write())
+                };
                 unasked.retain(may_help);
                 if unasked.is_empty() && !pending.iter().any(may_help) {
                     break;
@@ -207,7 +214,7 @@ impl<'a> Acceptors<'a> {
             }
             let distances = pending.iter().map(|acceptor| node.cluster.distance_at_most(*acceptor));
             let farthest = distances.max().unwrap_or_default();
-            match timeout(margin + farthest, calls.next()).await {
+            match timeout(margin + farthest, self.next_reply(&mut calls)).await {
                 Ok(Some((by, reply))) => {
                     pending.retain(|acceptor| *acceptor != by);
                     self.note_held(&mut survey, by, reply);
@@ -222,15 +229,29 @@ impl<'a> Acceptors<'a> {
                 Ok(None) | Err(_) => break,
             }
         }
+        self.has_epoch_ended = self.is_outdated() || (survey.is_lost() && self.declined.contains(&OTHER_EPOCH));
         let state = result(&survey, &self.known);
         self.is_proven = state.is_some_and(|state| survey.proves(state));
         state.cloned()
     }
 
+    /// The next reply. None if no calls are left, or as soon as the message is [outdated](Acceptors::is_outdated).
+    async fn next_reply<T>(&self, calls: &mut (impl Stream<Item = T> + Unpin)) -> Option<T> {
+        if !self.declined.contains(&OTHER_EPOCH) {
+            return calls.next().await;
+        }
+        let adopted = self.node.cluster.wait_for_ring_after(self.request.ring.epoch(), self.request.time_left());
+        tokio::select! {
+            biased;
+            reply = calls.next() => reply,
+            () = Box::pin(adopted) => None,
+        }
+    }
+
     /// Whether an acceptor and this node have both left the epoch. The message could still win, but it might wait for a
     /// silent acceptor, and block the key's queue meanwhile.
     fn is_outdated(&self) -> bool {
-        self.declined.contains(&Failure::Refused(Refusal::OtherLayout).into()) && self.node.is_overtaken(self.request)
+        self.declined.contains(&OTHER_EPOCH) && self.node.is_overtaken(self.request)
     }
 
     /// Reports the pending acceptors as failed, if they are all silent and the deadline is near. This node may be cut off
@@ -280,7 +301,7 @@ impl<'a> Acceptors<'a> {
 }
 
 impl Coordinator {
-    pub(super) fn is_responsive(&self, node: NodeId) -> bool {
+    pub(crate) fn is_responsive(&self, node: NodeId) -> bool {
         self.cluster.is_available(node) && !self.proposer.was_late(node)
     }
 
@@ -301,7 +322,7 @@ impl Coordinator {
     }
 
     /// The distance of the key's farthest primary.
-    pub(super) fn trip_to_all(&self, request: &Request, key: &ObjectKey) -> Duration {
+    pub(crate) fn trip_to_all(&self, request: &Request, key: &ObjectKey) -> Duration {
         let primaries = request.ring.read().primaries_of(key);
         primaries.iter().map(|node| self.cluster.distance_to(*node)).max().unwrap_or_default()
     }

@@ -24,6 +24,9 @@ use crate::support::admission::Admitted;
 const MAX_BACKOFF: Duration = Duration::from_millis(32);
 /// A longer pause is at most this many times as long as the overtaken round.
 const MAX_PAUSE_IN_ROUNDS: u32 = 8;
+/// After an acceptor has reported another epoch, the proposer waits up to this many trips for the new ring. A round in the
+/// old epoch would be declined again. The wait is limited, because the acceptor may be the node that is behind.
+const TRIPS_TO_FETCH_RING: u32 = 2;
 /// A longer head start would make the acceptors sync their ceilings often.
 const MAX_HEAD_START: u64 = 1 << 16;
 
@@ -78,7 +81,10 @@ impl Coordinator {
                     head_start = (2 * head_start).clamp(HEAD_START, MAX_HEAD_START);
                     // The previous round may have been long only because it has waited for a silent acceptor.
                     let took = began.elapsed();
-                    let pause = backoff.min(MAX_BACKOFF.max(MAX_PAUSE_IN_ROUNDS * took)).mul_f64(rand::random());
+                    let mut pause = backoff.min(MAX_BACKOFF.max(MAX_PAUSE_IN_ROUNDS * took)).mul_f64(rand::random());
+                    if is_refused_for(&error, Refusal::OtherLayout) {
+                        pause += TRIPS_TO_FETCH_RING * self.trip_to_all(&request, &key);
+                    }
                     // The pause lets a competing proposer finish. After a new epoch, the round is repeated at once.
                     if !self.is_overtaken(&request) {
                         self.cluster.wait_for_ring_after(request.ring.epoch(), pause.min(request.time_left())).await;

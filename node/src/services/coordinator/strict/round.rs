@@ -92,6 +92,11 @@ impl Coordinator {
                 self.watch_lease(key, &object);
                 return Ok(Chosen { object, results, replicas: acceptors.replicas });
             }
+            // A prepare would fail too. Across regions it would waste a trip, and this node's own promise would force
+            // the next read into a round.
+            if acceptors.has_epoch_ended && !self.trip_to_all(request, key).is_zero() {
+                return Err(not_chosen(request, key, acceptors));
+            }
         }
         self.counters.strict_rounds.add(1);
         let Some((ballot, highest)) = acceptors.prepare(&batch.full_disks).await else {

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use starling_core::distance::patience_for_live_node;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::report::Failure;
@@ -143,7 +144,8 @@ impl Coordinator {
             self.propose_while_alive(to, longest, request, propose).await
         } else if !trip.is_zero() {
             let patience = self.distant_patience_for(to, route, trip).min(longest.max(LEAST_DISTANT_TRIPS * trip));
-            self.propose_across_regions(to, patience.min(request.time_left()), request, propose).await
+            let patience = patience_for_live_node(patience, trip, request.time_left());
+            self.propose_across_regions(to, patience, request, propose).await
         } else {
             self.propose_within(to, self.patience_for(to, &propose.command).min(longest), request, propose).await
         };
