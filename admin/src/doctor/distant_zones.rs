@@ -1,16 +1,21 @@
 //! The check `zones` in a cluster that is stretched over regions: the round trips, and the cost of losing each zone.
 
+mod voters;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use starling_core::distance::rounded;
 use starling_core::ids::NodeId;
 use starling_core::layout::Layout;
-use starling_core::name::Zone;
+use starling_core::name::{BucketName, Zone};
 
+use self::voters::Voters;
 use crate::doctor::Problem;
 use crate::doctor::probe::NodeProbe;
-use crate::units::percent;
+use crate::units::{percent, plural};
+
+const STRICT_DATA: &str = "strict keys, transactions and tables";
 
 /// Empty if all zones are in one region.
 pub fn distant_zones(probes: &[NodeProbe], layout: &Layout) -> Vec<Problem> {
@@ -20,24 +25,20 @@ pub fn distant_zones(probes: &[NodeProbe], layout: &Layout) -> Vec<Problem> {
     }
     let pairs = round_trips.iter().map(|((one, other), took)| format!("{one} to {other} {} ms", took.as_millis()));
     let distances = Problem::remark(
-        format!(
-            "the round trips between the zones are {}. One zone alone can acknowledge a write to a plain bucket, so the \
-             loss of a zone can lose its latest plain writes",
-            pairs.collect::<Vec<_>>().join(", ")
-        ),
-        "for plain writes that must survive the loss of a zone, run `starling bucket set BUCKET --pw quorum`",
+        format!("the round trips between the zones are {}", pairs.collect::<Vec<_>>().join(", ")),
+        "send each client to the nodes of its own zone",
     );
-    let zones = BTreeSet::from_iter(layout.members().iter().map(|member| &member.zone));
-    let outage = zones.iter().find_map(|zone| survived_outage(zone, probes, layout));
-    let losses: Vec<Problem> = zones.into_iter().filter_map(|zone| loss_of(zone, probes, layout)).collect();
-    let is_safe = losses.is_empty().then(|| {
-        Problem::remark(
-            "any one zone can be lost: strict keys, transactions and tables lose nothing, and stay available"
-                .to_owned(),
-            "send each client to the nodes of its own zone",
-        )
-    });
-    [distances].into_iter().chain(outage).chain(losses).chain(is_safe).collect()
+    let buckets: Vec<Problem> = layout.buckets().keys().filter_map(|bucket| fragile_bucket(bucket, layout)).collect();
+    let mut losses = losses(probes, layout);
+    if losses.is_empty() {
+        let finding = if buckets.is_empty() {
+            format!("any one zone can be lost: {STRICT_DATA} lose nothing, and stay available")
+        } else {
+            format!("in all other buckets, {STRICT_DATA} survive the loss of a zone")
+        };
+        losses.push(Problem::remark(finding, "take only one zone down at a time"));
+    }
+    [distances, plain_writes(layout)].into_iter().chain(buckets).chain(losses).collect()
 }
 
 /// The lowest round trip between the members of each two zones.
@@ -56,69 +57,87 @@ fn round_trips<'a>(probes: &[NodeProbe], layout: &'a Layout) -> BTreeMap<(&'a Zo
     lowest
 }
 
-/// None unless the whole zone is down, and the other zones do without it.
-fn survived_outage(zone: &Zone, probes: &[NodeProbe], layout: &Layout) -> Option<Problem> {
-    let is_inside = |probe: &NodeProbe| layout.member(probe.peer.node).is_some_and(|member| member.zone == *zone);
-    let is_down = !probes.iter().any(|probe| is_inside(probe) && probe.serves());
-    (is_down && loss_of(zone, probes, layout).is_none()).then(|| {
-        let finding = format!("zone {zone} is down, and strict keys, transactions and tables are still available");
-        Problem::remark(finding, "start its nodes again, or replace them if the zone will not return")
-    })
+/// A second member of a zone can be the fallback that completes a quorum.
+fn plain_writes(layout: &Layout) -> Problem {
+    let has_fallback = zones(layout).len() < layout.members().len();
+    let level = if has_fallback { "without `pw=quorum`" } else { "with `w=one`" };
+    Problem::remark(
+        format!("one zone alone can acknowledge a plain write {level}, so the loss of that zone can lose the write"),
+        "for plain writes that must survive the loss of a zone, run `starling bucket set BUCKET --pw quorum`",
+    )
+}
+
+/// None unless the bucket's own number of replicas keeps it from surviving the loss of a zone.
+fn fragile_bucket(bucket: &BucketName, layout: &Layout) -> Option<Problem> {
+    let replicas = Some(layout.replicas_of(bucket)).filter(|replicas| *replicas != layout.replicas())?;
+    let loss = |zone| Some((zone, Voters::all(layout).without(zone).share_without_majority(replicas)?));
+    let (zone, share) = zones(layout).into_iter().filter_map(loss).max_by(|one, other| one.1.total_cmp(&other.1))?;
+    let finding = format!(
+        "bucket {} has {}, so {} of its keys would have no majority without zone {zone}",
+        bucket.label(),
+        plural(replicas.get(), "replica"),
+        percent(share)
+    );
+    let of_type = bucket.explicit_type().map(|of| format!(" --type {of}")).unwrap_or_default();
+    Some(Problem::warning(
+        finding,
+        format!("run `starling bucket set BUCKET{of_type} --replicas cluster`, and a commit"),
+    ))
+}
+
+/// What is lost now, and what the loss of each remaining zone would cost. Empty if any one zone can be lost.
+fn losses(probes: &[NodeProbe], layout: &Layout) -> Vec<Problem> {
+    let voters = Voters::now(probes, layout);
+    if let Some(share) = voters.share_without_majority(layout.replicas()) {
+        let finding = format!("{} of strict keys have no majority now, because {}", percent(share), voters.trouble());
+        return vec![Problem::warning(finding, "bring those members back, or replace them")];
+    }
+    let of_zone = |zone| outage_of(zone, probes, &voters).or_else(|| loss_of(zone, probes, &voters, layout));
+    zones(layout).into_iter().filter_map(of_zone).collect()
+}
+
+/// None unless the whole zone is down or cut off.
+fn outage_of(zone: &Zone, probes: &[NodeProbe], voters: &Voters) -> Option<Problem> {
+    let mut serving = probes.iter().filter(|probe| probe.serves() && voters.is_in(zone, probe.peer.node)).peekable();
+    let (state, advice) = if serving.peek().is_none() {
+        ("down", "start its nodes again, or run `starling cluster replace` for each if the zone will not return")
+    } else if serving.all(|probe| voters.is_cut_off(zone, probe.peer.node)) {
+        ("cut off", "repair its network to the other zones")
+    } else {
+        return None;
+    };
+    Some(Problem::remark(format!("zone {zone} is {state}, and {STRICT_DATA} are still available"), advice))
 }
 
 /// None if the other zones could do without this zone now.
-fn loss_of(zone: &Zone, probes: &[NodeProbe], layout: &Layout) -> Option<Problem> {
-    let is_elsewhere = |node: NodeId| layout.member(node).is_some_and(|member| member.zone != *zone);
-    if let Some(cost) = cost(layout, is_elsewhere) {
+fn loss_of(zone: &Zone, probes: &[NodeProbe], voters: &Voters, layout: &Layout) -> Option<Problem> {
+    if let Some(cost) = Voters::all(layout).without(zone).cost() {
         let advice =
             "use three zones and at least three replicas, and keep fewer than half of the members in each zone";
         return Some(Problem::warning(format!("the loss of zone {zone} would stop {cost}"), advice));
     }
-    let left: Vec<&NodeProbe> =
-        probes.iter().filter(|probe| can_vote(probe) && is_elsewhere(probe.peer.node)).collect();
-    let is_usable = |node: NodeId| left.iter().any(|probe| probe.peer.node == node && reaches_all(probe, &left));
-    if let Some(cost) = cost(layout, is_usable) {
-        let finding = format!(
-            "while other members are down, cut off, full or rebuilding, the loss of zone {zone} would stop {cost}"
-        );
+    let left = voters.clone().without(zone);
+    if let Some(cost) = left.cost() {
+        let finding = format!("{}, so the loss of zone {zone} would stop {cost}", left.trouble());
         return Some(Problem::warning(finding, "wait until those members work again"));
     }
-    let mut members = probes.iter().filter(|probe| probe.serves() && !is_elsewhere(probe.peer.node));
-    members.any(|probe| probe.peer.hints_for.iter().any(|node| is_elsewhere(*node))).then(|| {
+    let mut members = probes.iter().filter(|probe| probe.serves() && voters.is_in(zone, probe.peer.node));
+    let is_elsewhere = |node: &NodeId| layout.member(*node).is_some_and(|member| member.zone != *zone);
+    members.any(|probe| probe.peer.hints_for.iter().any(is_elsewhere)).then(|| {
         let finding = format!("zone {zone} holds plain writes that members of other zones have missed");
         Problem::warning(finding, "before you take the zone down, wait until `starling node hints` shows none")
     })
 }
 
-fn can_vote(probe: &NodeProbe) -> bool {
-    let mut conditions = probe.answer.iter().map(|stats| stats.status.conditions());
-    probe.serves() && conditions.all(|node| !node.is_disk_full && node.rebuilding_partitions == 0)
-}
-
-fn reaches_all(probe: &NodeProbe, others: &[&NodeProbe]) -> bool {
-    let mut missed = probe.reached.iter().flatten().filter(|peer| peer.outcome.is_err());
-    !missed.any(|peer| others.iter().any(|other| other.peer.node == peer.node))
-}
-
-/// What stops if only these members are left.
-fn cost(layout: &Layout, is_left: impl Fn(NodeId) -> bool) -> Option<String> {
-    let has_majority = |nodes: Vec<NodeId>| 2 * nodes.iter().filter(|node| is_left(**node)).count() > nodes.len();
-    let buckets = layout.buckets().keys();
-    let own_rules = buckets.map(|bucket| (format!("the keys of {}", bucket.label()), layout.replicas_of(bucket)));
-    for (keys, replicas) in [("strict keys".to_owned(), layout.replicas())].into_iter().chain(own_rules) {
-        let partitions = layout.partitions().all();
-        let stopped = partitions.filter(|at| !has_majority(layout.primaries(*at, replicas).collect())).count();
-        if stopped > 0 {
-            return Some(format!("{} of {keys}", percent(stopped as f64 / f64::from(layout.partitions().get()))));
-        }
-    }
-    let members = layout.members().iter().map(|member| member.node).collect();
-    (!has_majority(members)).then(|| "changes of the ring".to_owned())
+fn zones(layout: &Layout) -> BTreeSet<&Zone> {
+    layout.members().iter().map(|member| &member.zone).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use starling_core::layout::{BucketRules, FirstLayout};
+    use starling_core::layout::{BucketRules, FirstLayout, Member};
+    use starling_core::name::BucketName;
+    use starling_proto::control::PeerProbe;
 
     use super::*;
     use crate::doctor::Examination;
@@ -131,11 +150,20 @@ mod tests {
         probes
     }
 
+    fn layout_of(members: &[Member], buckets: BTreeMap<BucketName, BucketRules>) -> Layout {
+        let (cluster, partitions, replicas) = (layout().cluster(), layout().partitions(), layout().replicas());
+        Layout::first(FirstLayout { cluster, partitions, replicas, members: members.to_vec(), buckets }).unwrap()
+    }
+
+    fn text_with(layout: &Layout, probes: &[NodeProbe]) -> String {
+        diagnose(Examination { layout: Some(layout.clone()), ..examination(probes) }).text()
+    }
+
     #[test]
     fn only_distant_zones_are_reported() {
         assert!(!examine(&stretched(2)).text().contains("round trips"));
         let text = examine(&stretched(80)).text();
-        assert!(text.contains("are z1 to z2 80 ms, z1 to z3 80 ms.") && text.contains("any one zone can"), "{text}");
+        assert!(text.contains("are z1 to z2 80 ms, z1 to z3 80 ms\n") && text.contains("any one zone can"), "{text}");
     }
 
     #[test]
@@ -157,17 +185,50 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_with_two_replicas_cannot_lose_a_zone() {
+    fn a_bucket_with_two_replicas_cannot_lose_a_zone_and_does_not_hide_the_state_of_strict_keys() {
         let rules = BucketRules { replicas: Some(2.try_into().unwrap()), ..BucketRules::default() };
-        let layout = Layout::first(FirstLayout {
-            cluster: layout().cluster(),
-            partitions: layout().partitions(),
-            replicas: layout().replicas(),
-            members: layout().members().to_vec(),
-            buckets: [("sessions".parse().unwrap(), rules)].into(),
-        });
-        let text = diagnose(Examination { layout: layout.ok(), ..examination(&stretched(80)) }).text();
-        assert!(text.contains("of the keys of sessions") && !text.contains("any one zone can"), "{text}");
+        let layout = layout_of(layout().members(), [("sessions".parse().unwrap(), rules)].into());
+        let text = |probes: &[NodeProbe]| text_with(&layout, probes);
+        let mut probes = stretched(80);
+        let healthy = text(&probes);
+        assert!(
+            healthy.contains("bucket sessions has 2 replicas") && !healthy.contains("any one zone can"),
+            "{healthy}"
+        );
+        assert!(healthy.contains("in all other buckets, strict keys"), "{healthy}");
+
+        probes[2].answer = Err("connection refused".to_owned());
+        let outage = text(&probes);
+        assert!(outage.contains("loss of zone z2 would stop 100.0% of strict keys"), "{outage}");
+        assert!(!outage.contains("in all other buckets"), "{outage}");
+    }
+
+    #[test]
+    fn a_present_outage_is_not_reported_as_a_possible_one() {
+        let mut probes = stretched(80);
+        for down in [0, 2, 3] {
+            probes[down].answer = Err("connection refused".to_owned());
+        }
+        let text = examine(&probes).text();
+        assert!(text.contains("100.0% of strict keys have no majority now, because n1, n3, n4 are down"), "{text}");
+        assert!(!text.contains("would stop") && !text.contains("still available"), "{text}");
+    }
+
+    #[test]
+    fn a_zone_that_is_cut_off_counts_as_lost() {
+        let mut probes = stretched(80);
+        let missed = |node| PeerProbe { node: NodeId(node), address: String::new(), outcome: Err(String::new()) };
+        probes[2].reached = Ok([1, 2, 4, 5].map(missed).into());
+        let text = examine(&probes).text();
+        assert!(text.contains("zone z3 is cut off, and strict keys") && !text.contains("loss of zone z3"), "{text}");
+        assert!(text.contains("the loss of zone z1 would stop 100"), "{text}");
+    }
+
+    #[test]
+    fn a_zone_with_one_member_acknowledges_only_writes_at_w_one() {
+        assert!(examine(&stretched(80)).text().contains("a plain write without `pw=quorum`"));
+        let text = text_with(&layout_of(&layout().members()[..3], BTreeMap::new()), &stretched(80)[..3]);
+        assert!(text.contains("a plain write with `w=one`"), "{text}");
     }
 
     #[test]

@@ -9,6 +9,7 @@ use super::{stretched, until_doctor_says};
 #[tokio::test(flavor = "multi_thread")]
 async fn local_up_puts_a_lasting_delay_between_the_zones() {
     let starling = Starling::without_cluster();
+    assert_eq!(starling.run(&["local", "up", "--nodes", "2", "--round-trip", "1ms"]).code, Some(2));
     let local = Local::up_with(&starling, &["--nodes", "3", "--round-trip", "100ms"]);
     assert_eq!(local.run(&["up", "--round-trip", "1ms,2ms"]).code, Some(2));
     local.run(&["down"]);

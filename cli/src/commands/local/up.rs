@@ -105,6 +105,9 @@ impl UpArgs {
         if self.zones.is_some_and(|zones| zones != DEFAULT_ZONES) {
             return Err(Failure::usage("--round-trip needs three zones").hint("leave out --zones"));
         }
+        if self.nodes.is_some_and(|nodes| nodes < DEFAULT_ZONES) {
+            return Err(Failure::usage("--round-trip needs three zones").hint("start at least three nodes"));
+        }
         if self.flags.is_empty() && !self.no_flags {
             self.flags = ClusterView::read(dir).map(|view| view.flags().to_vec()).unwrap_or_default();
         }
