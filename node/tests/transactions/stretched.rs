@@ -9,6 +9,7 @@ use starling_core::condition::Condition;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Value;
+use starling_core::report::Refusal;
 use starling_core::transaction::{Action, AttemptId, Fate, Owner, Reply, Step, Transaction};
 use starling_proto::control::InjectedFaults;
 use starling_proto::data::{PutRequest, RequestError};
@@ -214,6 +215,20 @@ async fn a_conditional_write_across_regions_can_use_more_than_half_of_its_time()
     let (_, usual) = create(&carts[0], DEADLINE).await;
     let refusal = create(&carts[0], usual * 3 / 2).await.0.unwrap_err();
     assert!(matches!(refusal, RequestError::ConditionNotMet(_)), "{refusal}");
+}
+
+/// The read before the write takes one trip, and leaves less than another.
+#[tokio::test(start_paused = true)]
+async fn a_conditional_write_is_refused_if_the_answer_of_its_primary_could_not_arrive_in_time() {
+    let _clock = PausedClock::install();
+    let (_, members) = stretched("80ms").await;
+    let ring = members[0].node.cluster.store.ring().unwrap();
+    let mut carts = (0..).map(|number| ObjectKey::new("carts".parse().unwrap(), format!("{number}")).unwrap());
+    let cart = carts.find(|cart| ring.read().primaries_of(cart)[0] == NodeId(1)).unwrap();
+    let put = PutRequest::new(cart, Value::live("apples".into()), new_id());
+    let create = PutRequest { condition: Some(Condition::Absent), ..put };
+    let result = put_within(&members[1], create, Duration::from_millis(150)).await;
+    assert_eq!(result, Err(RequestError::Refused(Refusal::DeadlinePassed)));
 }
 
 pub(super) async fn put_within(

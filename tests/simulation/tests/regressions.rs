@@ -160,6 +160,11 @@ fn a_removal_across_regions_is_refused_in_time_after_tombstone_gc_has_removed_it
 }
 
 #[test]
+fn a_removal_with_a_stale_context_is_refused_for_good_once_the_holders_of_hints_have_answered() {
+    assert!(passes(&["--stretched", "--seed=310015"]));
+}
+
+#[test]
 fn a_new_client_waits_for_an_answer_that_is_on_its_way_from_another_region() {
     assert!(passes(&["--stretched", "--seed=305652"]));
     assert!(passes(&["--stretched", "--seed=305938"]));

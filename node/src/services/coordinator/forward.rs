@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use futures::future::join;
 use starling_core::distance::patience_for_live_node;
 use starling_core::ids::NodeId;
-use starling_core::report::Failure;
+use starling_core::report::{Failure, Refusal};
 use starling_core::silence::time_to_replicate;
 use starling_core::write_routing::Event;
-use starling_proto::data::PutRequest;
+use starling_proto::data::{PutRequest, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
 use starling_proto::silence::confirmed;
@@ -31,6 +31,10 @@ impl Coordinator {
         request: &Request,
         put: &PutRequest,
     ) -> Attempt {
+        // The answer could not arrive in time, so the client would be left with an unknown outcome.
+        if needs_first_primary(put) && request.time_left() < self.usual_trip_to(to) {
+            return (Event::NothingDone, Err(RequestError::Refused(Refusal::DeadlinePassed)));
+        }
         // The value stays in this node's memory until the answer.
         let _admitted = match self.admission.admit(put.value.size()) {
             Ok(admitted) => admitted,
@@ -76,7 +80,7 @@ impl Coordinator {
     /// Close to the deadline, a conditional write or an update outwaits its `patience` for a distant primary that answers
     /// pings. A second coordinator could only report an unknown outcome, or let a concurrent write through.
     fn longest_wait_for(&self, primary: NodeId, patience: Duration, request: &Request, put: &PutRequest) -> Duration {
-        if put.condition.is_none() && put.options.update.is_none() {
+        if !needs_first_primary(put) {
             return patience;
         }
         let trip = self.cluster.distance_to(primary);
@@ -90,4 +94,8 @@ impl Coordinator {
         let (writes, now) = (link.writes.silence(), Instant::now());
         writes.is_passed_over(now) || (writes.is_silent(now) && link.is_unanswered_for(writes.limit()))
     }
+}
+
+fn needs_first_primary(put: &PutRequest) -> bool {
+    put.condition.is_some() || put.options.update.is_some()
 }

@@ -178,9 +178,13 @@ impl Coordinator {
     /// Begins a request that `peer` has forwarded. The usual margin before the deadline is too short for a distant peer.
     pub(crate) fn forwarded_by(&self, peer: NodeId, trace: Trace, deadline: Instant) -> Result<Request, NotServing> {
         let request = self.request(trace, deadline)?;
-        // The distance is the lowest round trip, so a usual one is a little longer.
-        let margin = (self.cluster.distance_to(peer) * 9 / 8).min(request.time_left());
+        let margin = self.usual_trip_to(peer).min(request.time_left());
         Ok(Request { deadline: request.deadline.min(deadline - margin), ..request })
+    }
+
+    /// Zero within a region. The distance is the lowest round trip, so a usual one is a little longer.
+    fn usual_trip_to(&self, peer: NodeId) -> Duration {
+        self.cluster.distance_to(peer) * 9 / 8
     }
 
     /// Prepares a retry of a request that failed because a replica has a newer ring, or has ended a newer GC round. Waits

@@ -7,10 +7,11 @@ use futures::FutureExt as _;
 use starling_core::datatype::{TypedWrite, Update, UpdateAttempt, is_ttl_applied, must_read_first};
 use starling_core::expiry::ExpiryTime;
 use starling_core::fault::{self, Fault};
+use starling_core::ids::NodeId;
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::object::Object;
 use starling_core::quorum::Level;
-use starling_core::report::{Refusal, Role};
+use starling_core::report::{Outcome, Refusal, ReplicaReport, Role};
 use starling_proto::data::{
     Effect, Expiry, GetRequest, PutReply, PutRequest, RequestError, STALE_CONTEXT, Ttl, UNSEEN_CONTEXT,
 };
@@ -113,8 +114,10 @@ impl Coordinator {
             // A task lets the read finish even if it is not needed. Otherwise its peers would seem silent.
             read_of_all = self.cluster.tasks.spawn_for_request(read_of_all).map(|read| read.ok().flatten()).boxed();
         }
+        let mut replies = Vec::new();
         for read in [read(put.r, Level::Default), read_of_all] {
             let Some(found) = read.await else { return own };
+            replies = found.answer.replicas;
             if self.catch_up(request, put.key.clone(), found.answer.object).await.is_err() {
                 return own;
             }
@@ -123,7 +126,9 @@ impl Coordinator {
                 return own;
             }
         }
-        if primaries.iter().any(|primary| self.cluster.has_pending_hints(*primary)) {
+        // A hint may have the missing writes, unless its holder has answered the last read.
+        let mut holders = primaries.iter().flat_map(|primary| self.cluster.holders_of_hints_for(*primary));
+        if holders.any(|holder| !has_answered(holder, &replies)) {
             return own;
         }
         // Most likely, tombstone GC has removed the key since the read. No retry could succeed then.
@@ -145,6 +150,10 @@ impl Coordinator {
         let fence = request.fences.over(epoch, layout.partition_of(&key));
         self.cluster.store.merge(epoch, fence, key, object, role).await
     }
+}
+
+fn has_answered(node: NodeId, replies: &[ReplicaReport]) -> bool {
+    replies.iter().any(|reply| reply.node == node && matches!(reply.outcome, Outcome::Found { .. } | Outcome::NotFound))
 }
 
 fn is_behind((_, result): &Attempt) -> bool {

@@ -37,8 +37,8 @@ pub(super) struct ContendedKeys(BTreeMap<u64, Contention>);
 
 struct Contention {
     key: Token,
-    last_sign: Instant,
-    /// Whether this node has forwarded a command, and has not yet seen its proposal or its answer.
+    contended_at: Instant,
+    /// Whether this node has forwarded a command, and has seen neither the proposer's accept nor its answer.
     expects_round: bool,
 }
 
@@ -143,23 +143,24 @@ impl Coordinator {
 impl ContendedKeys {
     pub fn note(&mut self, key: Token, now: Instant) {
         let expects_round = self.get_mut(key).is_some_and(|known| known.expects_round);
-        self.0.insert(key.0 % SLOTS, Contention { key, last_sign: now, expects_round });
+        self.0.insert(key.0 % SLOTS, Contention { key, contended_at: now, expects_round });
     }
 
     pub fn contains(&self, key: Token, now: Instant) -> bool {
-        self.0.get(&(key.0 % SLOTS)).is_some_and(|known| known.key == key && now < known.last_sign + CONTENDED_FOR)
+        self.0.get(&(key.0 % SLOTS)).is_some_and(|known| known.key == key && now < known.contended_at + CONTENDED_FOR)
     }
 
     /// Notes that this node sends a command to a distant proposer.
     pub fn begin_forward(&mut self, key: Token, now: Instant) {
-        if let Some(known) = self.get_mut(key)
+        if self.contains(key, now)
+            && let Some(known) = self.get_mut(key)
             && std::mem::replace(&mut known.expects_round, true)
         {
-            known.last_sign = now;
+            known.contended_at = now;
         }
     }
 
-    /// The command may have needed no round.
+    /// Stops expecting a round. A read or a failed condition may be answered without one.
     pub fn end_forward(&mut self, key: Token) {
         if let Some(known) = self.get_mut(key) {
             known.expects_round = false;
@@ -190,6 +191,7 @@ mod tests {
         let (mut keys, now) = (ContendedKeys::default(), Instant::now());
         keys.note(Token(7), now);
         assert!(keys.contains(Token(7), now) && !keys.contains(Token(7 + SLOTS), now));
+        (0..2).for_each(|_| keys.begin_forward(Token(7), now + CONTENDED_FOR));
         assert!(!keys.contains(Token(7), now + CONTENDED_FOR));
     }
 
