@@ -28,14 +28,13 @@ pub fn distant_zones(probes: &[NodeProbe], layout: &Layout) -> Vec<Problem> {
         format!("the round trips between the zones are {}", pairs.collect::<Vec<_>>().join(", ")),
         "send each client to the nodes of its own zone",
     );
-    let buckets: Vec<Problem> = layout.buckets().keys().filter_map(|bucket| fragile_bucket(bucket, layout)).collect();
-    let mut losses = losses(probes, layout);
+    let voters = Voters::now(probes, layout);
+    let buckets = layout.buckets().keys().filter_map(|bucket| fragile_bucket(bucket, &voters, layout));
+    let buckets: Vec<Problem> = buckets.collect();
+    let mut losses = losses(probes, &voters, layout);
     if losses.is_empty() {
-        let finding = if buckets.is_empty() {
-            format!("any one zone can be lost: {STRICT_DATA} lose nothing, and stay available")
-        } else {
-            format!("in all other buckets, {STRICT_DATA} survive the loss of a zone")
-        };
+        let exception = if buckets.is_empty() { "" } else { "apart from the buckets named above, " };
+        let finding = format!("{exception}any one zone can be lost: {STRICT_DATA} lose nothing, and stay available");
         losses.push(Problem::remark(finding, "take only one zone down at a time"));
     }
     [distances, plain_writes(layout)].into_iter().chain(buckets).chain(losses).collect()
@@ -57,68 +56,68 @@ fn round_trips<'a>(probes: &[NodeProbe], layout: &'a Layout) -> BTreeMap<(&'a Zo
     lowest
 }
 
-/// A second member of a zone can be the fallback that completes a quorum.
+/// Says which plain writes one zone can acknowledge alone. A zone with two members has a primary and a fallback.
 fn plain_writes(layout: &Layout) -> Problem {
     let has_fallback = zones(layout).len() < layout.members().len();
     let level = if has_fallback { "without `pw=quorum`" } else { "with `w=one`" };
     Problem::remark(
-        format!("one zone alone can acknowledge a plain write {level}, so the loss of that zone can lose the write"),
+        format!("a plain write {level} can be acknowledged within one zone, and lost with that zone"),
         "for plain writes that must survive the loss of a zone, run `starling bucket set BUCKET --pw quorum`",
     )
 }
 
 /// None unless the bucket's own number of replicas keeps it from surviving the loss of a zone.
-fn fragile_bucket(bucket: &BucketName, layout: &Layout) -> Option<Problem> {
-    let replicas = Some(layout.replicas_of(bucket)).filter(|replicas| *replicas != layout.replicas())?;
+fn fragile_bucket(bucket: &BucketName, voters: &Voters, layout: &Layout) -> Option<Problem> {
+    let usual = layout.replicas().at_most(layout.members().len());
+    let replicas = Some(layout.replicas_of(bucket)).filter(|replicas| *replicas != usual)?;
     let loss = |zone| Some((zone, Voters::all(layout).without(zone).share_without_majority(replicas)?));
     let (zone, share) = zones(layout).into_iter().filter_map(loss).max_by(|one, other| one.1.total_cmp(&other.1))?;
-    let finding = format!(
-        "bucket {} has {}, so {} of its keys would have no majority without zone {zone}",
-        bucket.label(),
-        plural(replicas.get(), "replica"),
-        percent(share)
-    );
-    let of_type = bucket.explicit_type().map(|of| format!(" --type {of}")).unwrap_or_default();
-    Some(Problem::warning(
-        finding,
-        format!("run `starling bucket set BUCKET{of_type} --replicas cluster`, and a commit"),
-    ))
+    let cost = match voters.share_without_majority(replicas) {
+        Some(share) => format!("up to {} of its keys have no majority now", percent(share)),
+        None => format!("{} of its keys would have no majority without zone {zone}", percent(share)),
+    };
+    let finding = format!("bucket {} has {}, so {cost}", bucket.label(), plural(replicas.get(), "replica"));
+    let advice = "run `starling bucket set BUCKET --replicas cluster`, and then `starling cluster commit`";
+    Some(Problem::warning(finding, advice))
 }
 
 /// What is lost now, and what the loss of each remaining zone would cost. Empty if any one zone can be lost.
-fn losses(probes: &[NodeProbe], layout: &Layout) -> Vec<Problem> {
-    let voters = Voters::now(probes, layout);
-    if let Some(share) = voters.share_without_majority(layout.replicas()) {
-        let finding = format!("{} of strict keys have no majority now, because {}", percent(share), voters.trouble());
-        return vec![Problem::warning(finding, "bring those members back, or replace them")];
+fn losses(probes: &[NodeProbe], voters: &Voters, layout: &Layout) -> Vec<Problem> {
+    let stopped_now = voters.what_stops().map(|stopped| {
+        let finding = format!("{}, so {stopped} may be unavailable now", voters.cause());
+        Problem::warning(finding, "check from another zone that those members are down, and start them again")
+    });
+    if voters.share_without_majority(layout.replicas()).is_some() {
+        return Vec::from_iter(stopped_now);
     }
-    let of_zone = |zone| outage_of(zone, probes, &voters).or_else(|| loss_of(zone, probes, &voters, layout));
-    zones(layout).into_iter().filter_map(of_zone).collect()
+    let of_zone = |zone| outage_of(zone, probes, voters).or_else(|| loss_of(zone, probes, voters, layout));
+    stopped_now.into_iter().chain(zones(layout).into_iter().filter_map(of_zone)).collect()
 }
 
 /// None unless the whole zone is down or cut off.
 fn outage_of(zone: &Zone, probes: &[NodeProbe], voters: &Voters) -> Option<Problem> {
     let mut serving = probes.iter().filter(|probe| probe.serves() && voters.is_in(zone, probe.peer.node)).peekable();
     let (state, advice) = if serving.peek().is_none() {
-        ("down", "start its nodes again, or run `starling cluster replace` for each if the zone will not return")
+        ("down", "start its nodes again, or replace them if the zone will not return")
     } else if serving.all(|probe| voters.is_cut_off(zone, probe.peer.node)) {
-        ("cut off", "repair its network to the other zones")
+        ("cut off", "repair its network, and meanwhile send its clients to another zone")
     } else {
         return None;
     };
-    Some(Problem::remark(format!("zone {zone} is {state}, and {STRICT_DATA} are still available"), advice))
+    let finding = format!("zone {zone} is {state}, and {STRICT_DATA} are still available in the other zones");
+    Some(Problem::remark(finding, advice))
 }
 
 /// None if the other zones could do without this zone now.
 fn loss_of(zone: &Zone, probes: &[NodeProbe], voters: &Voters, layout: &Layout) -> Option<Problem> {
-    if let Some(cost) = Voters::all(layout).without(zone).cost() {
+    if let Some(cost) = Voters::all(layout).without(zone).what_stops() {
         let advice =
             "use three zones and at least three replicas, and keep fewer than half of the members in each zone";
         return Some(Problem::warning(format!("the loss of zone {zone} would stop {cost}"), advice));
     }
     let left = voters.clone().without(zone);
-    if let Some(cost) = left.cost() {
-        let finding = format!("{}, so the loss of zone {zone} would stop {cost}", left.trouble());
+    if let Some(cost) = left.what_stops() {
+        let finding = format!("{}, so the loss of zone {zone} would stop {cost}", left.cause());
         return Some(Problem::warning(finding, "wait until those members work again"));
     }
     let mut members = probes.iter().filter(|probe| probe.serves() && voters.is_in(zone, probe.peer.node));
@@ -191,16 +190,13 @@ mod tests {
         let text = |probes: &[NodeProbe]| text_with(&layout, probes);
         let mut probes = stretched(80);
         let healthy = text(&probes);
-        assert!(
-            healthy.contains("bucket sessions has 2 replicas") && !healthy.contains("any one zone can"),
-            "{healthy}"
-        );
-        assert!(healthy.contains("in all other buckets, strict keys"), "{healthy}");
+        assert!(healthy.contains("bucket sessions has 2 replicas") && !healthy.contains("zones: any one"), "{healthy}");
+        assert!(healthy.contains("apart from the buckets named above, any one zone can"), "{healthy}");
 
         probes[2].answer = Err("connection refused".to_owned());
         let outage = text(&probes);
         assert!(outage.contains("loss of zone z2 would stop 100.0% of strict keys"), "{outage}");
-        assert!(!outage.contains("in all other buckets"), "{outage}");
+        assert!(outage.contains("of its keys have no majority now") && !outage.contains("any one zone"), "{outage}");
     }
 
     #[test]
@@ -210,8 +206,21 @@ mod tests {
             probes[down].answer = Err("connection refused".to_owned());
         }
         let text = examine(&probes).text();
-        assert!(text.contains("100.0% of strict keys have no majority now, because n1, n3, n4 are down"), "{text}");
+        assert!(text.contains("n1, n3, n4 are unreachable, full or rebuilding, so 100.0% of strict"), "{text}");
         assert!(!text.contains("would stop") && !text.contains("still available"), "{text}");
+    }
+
+    #[test]
+    fn the_outage_of_half_of_the_members_is_a_warning_although_strict_keys_survive() {
+        let mut probes = stretched(80);
+        for down in [0, 3] {
+            probes[down].answer = Err("connection refused".to_owned());
+        }
+        let text = text_with(&layout_of(&layout().members()[..4], BTreeMap::new()), &probes[..4]);
+        assert!(
+            text.contains("changes of the ring may be unavailable now") && text.contains("zone z1 is down"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::units::percent;
 pub struct Voters<'a> {
     layout: &'a Layout,
     able: BTreeSet<NodeId>,
-    /// The members that are down, full or rebuilding.
+    /// The members that do not answer, are full, or rebuild any partition.
     unable: BTreeSet<NodeId>,
     /// The first node of each pair has failed to connect to the second.
     cuts: BTreeSet<(NodeId, NodeId)>,
@@ -57,7 +57,7 @@ impl<'a> Voters<'a> {
     }
 
     /// What stops with only these voters. None if nothing stops.
-    pub fn cost(&self) -> Option<String> {
+    pub fn what_stops(&self) -> Option<String> {
         if let Some(share) = self.share_without_majority(self.layout.replicas()) {
             return Some(format!("{} of strict keys", percent(share)));
         }
@@ -85,15 +85,18 @@ impl<'a> Voters<'a> {
     }
 
     /// Why there are fewer voters than there could be.
-    pub fn trouble(&self) -> String {
+    pub fn cause(&self) -> String {
         let members = self.unable.iter().filter_map(|node| self.layout.member(*node));
         let mut names: Vec<&str> = members.map(|member| member.name.as_str()).collect();
         names.sort_by_key(|name| natural(name));
-        match names.len() {
-            0 => "some members cannot reach each other".to_owned(),
-            1 => format!("{} is down, full or rebuilding", names[0]),
-            _ => format!("{} are down, full or rebuilding", names.join(", ")),
-        }
+        let unable = match names.len() {
+            0 => None,
+            1 => Some(format!("{} is unreachable, full or rebuilding", names[0])),
+            _ => Some(format!("{} are unreachable, full or rebuilding", names.join(", "))),
+        };
+        let has_cut = self.cuts.iter().any(|(one, other)| self.able.contains(one) && self.able.contains(other));
+        let cut = has_cut.then(|| "some members cannot reach each other".to_owned());
+        Vec::from_iter(unable.into_iter().chain(cut)).join(", and ")
     }
 
     fn is_fragile(&self, replicas: ReplicaCount) -> bool {
@@ -101,7 +104,7 @@ impl<'a> Voters<'a> {
         super::zones(self.layout).into_iter().any(|zone| without(zone).share_without_majority(replicas).is_some())
     }
 
-    /// Whether one of the nodes can vote, and reaches enough other voters among them.
+    /// Whether some voter among `nodes` reaches a majority of `nodes`, counting itself.
     fn has_majority(&self, nodes: &[NodeId]) -> bool {
         let able = || nodes.iter().filter(|node| self.able.contains(*node));
         able().any(|node| 2 * able().filter(|other| self.are_connected(*node, **other)).count() > nodes.len())
