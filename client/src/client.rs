@@ -1,7 +1,7 @@
 //! The entry point: connects to a cluster, and opens buckets.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use starling_core::layout::Layout;
@@ -187,6 +187,7 @@ impl Client {
         RequestContext {
             target,
             access,
+            began: Instant::now(),
             deadline: deadline_in(timeout),
             patience: self.patience,
             waits_for_regions: false,

@@ -64,6 +64,7 @@ pub(crate) enum Target {
 pub(crate) struct RequestContext {
     pub target: Target,
     pub access: Access,
+    pub began: Instant,
     pub deadline: Instant,
     /// How long the first attempt waits for an answer before another node is tried.
     pub patience: Duration,

@@ -79,11 +79,14 @@ impl Router {
         if check.is_some() && ended.is_err() {
             (ended, until) = Box::pin(wait_if_alive(request, newest, until, answer)).await;
         }
-        // A live node has not failed if an earlier attempt has left it too little time.
+        // A live node has not failed if an earlier attempt has left it too little time. With less than half of the
+        // patience, even a healthy node may have sent nothing yet, because its replicas can be distant.
         let no_answer = |at: Instant| {
-            let error = AttemptError::Unknown(no_answer_within(at.saturating_duration_since(began)));
+            let waited = at.saturating_duration_since(began);
+            let error = AttemptError::Unknown(no_answer_within(waited));
             let is_cut_short = live_since.is_some() && until == request.deadline;
-            if is_cut_short && newest().has_answered_since(began.into()) {
+            let had_no_chance = waited < (request.patience / 2).min(began - request.began);
+            if had_no_chance || (is_cut_short && newest().has_answered_since(began.into())) {
                 error
             } else {
                 self.node_failed(address, error)

@@ -219,6 +219,17 @@ async fn a_live_node_is_not_avoided_because_the_deadline_has_cut_a_retry_short()
     assert_eq!(nodes_tried(&bucket, Duration::from_secs(1)).await, addresses[1..2]);
 }
 
+/// The dial of the first node fails after a second.
+#[tokio::test]
+async fn a_node_is_not_avoided_because_a_failed_dial_has_left_it_little_time() {
+    let behaviours = [Behaviour::IsFrozen, Behaviour::IsSilent, Behaviour::IsSilent];
+    let (seed, addresses) = start(3, |place, node| MockNode { behaviour: behaviours[place], ..node }).await;
+    let client = Client::builder([seed]).patience(Duration::from_secs(3)).connect().await.unwrap();
+    let bucket = client.bucket("b").unwrap();
+    assert_eq!(nodes_tried(&bucket, Duration::from_millis(1900)).await, addresses[..2]);
+    assert_eq!(nodes_tried(&bucket, Duration::from_secs(1)).await, addresses[1..2]);
+}
+
 #[tokio::test]
 async fn a_request_ends_at_its_deadline_during_the_handshake_and_during_the_call() {
     for behaviour in [Behaviour::IsFrozen, Behaviour::IsSilent] {

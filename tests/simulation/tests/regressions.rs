@@ -165,6 +165,11 @@ fn a_removal_with_a_stale_context_is_refused_for_good_once_the_holders_of_hints_
 }
 
 #[test]
+fn a_healthy_node_is_not_avoided_because_it_had_no_time_to_reach_another_region() {
+    assert!(passes(&["--stretched", "--seed=311989"]));
+}
+
+#[test]
 fn a_new_client_waits_for_an_answer_that_is_on_its_way_from_another_region() {
     assert!(passes(&["--stretched", "--seed=305652"]));
     assert!(passes(&["--stretched", "--seed=305938"]));

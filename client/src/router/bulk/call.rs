@@ -155,6 +155,7 @@ impl<Q: BulkRequest> Batch<Q> {
         let request = RequestContext {
             target,
             access: Q::ACCESS,
+            began: Instant::now(),
             deadline,
             patience: first.patience,
             waits_for_regions,
