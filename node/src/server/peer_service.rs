@@ -54,7 +54,6 @@ use tracing::{Instrument, Span};
 use crate::cluster::capacity::Capacity;
 use crate::local_store::listing::{ScanLimits, list_partitions, stored_buckets};
 use crate::node::Node;
-use crate::services::coordinator::ProposerMessage;
 use crate::services::tombstone_gc::epoch_of;
 use crate::support::region::{members, survey};
 use crate::support::telemetry::tracer::OpenSpan;
@@ -467,10 +466,8 @@ impl Peer {
         options: StrictReadOptions,
     ) -> Result<Result<Held, Declined>, PeerError> {
         let ring = self.ring(read.epoch).await?;
-        if options.is_blocked {
-            self.node.coordinator.note_proposer(self.from, &read.key, ProposerMessage::Blocked);
-        } else if read.prepare.and_then(strict::Prepare::promise).is_some() {
-            self.node.coordinator.note_proposer(self.from, &read.key, ProposerMessage::Prepare);
+        if options.is_blocked || read.prepare.and_then(strict::Prepare::promise).is_some() {
+            self.node.coordinator.note_proposer(self.from, &read.key);
         }
         let held = self.node.cluster.store.strict_read(&ring, read).await;
         self.check_room(0, held.iter().flat_map(|held| &held.object).map(Object::weight).sum()).map(|()| held)
@@ -479,7 +476,7 @@ impl Peer {
     async fn strict_accept(self, accept: StrictAccept) -> Result<Result<Option<CutId>, Declined>, PeerError> {
         let ring = self.ring(accept.epoch).await?;
         self.node.coordinator.proposer.note_ballot(accept.epoch, strict::Ballot::of(&accept.object));
-        self.node.coordinator.note_proposer(self.from, &accept.key, ProposerMessage::Accept);
+        self.node.coordinator.note_proposer(self.from, &accept.key);
         Ok(self.node.replica.accept(&ring, accept).await)
     }
 

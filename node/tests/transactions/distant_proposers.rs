@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use starling_core::change::Change;
 use starling_core::condition::Condition;
 use starling_core::ids::NodeId;
@@ -21,8 +20,8 @@ use tokio::time::Instant;
 
 use super::stretched::{DEADLINE, put_within, stretched};
 use super::{connect_as_n2, find_key, new_id};
+use crate::address;
 use crate::paused_clock::PausedClock;
-use crate::{Started, address};
 
 const TRIP: Duration = Duration::from_millis(80);
 
@@ -46,7 +45,8 @@ async fn a_read_that_meets_a_half_done_write_does_not_wait_for_a_third_region() 
     let (cluster, members) = stretched("80ms").await;
     let key = find_key(&members[0], "a", |primaries| primaries[0] == NodeId(1));
     // After this write, n1's next ballot is above the promise.
-    trips_of_write(&members[0], &find_key(&members[0], "b", |primaries| primaries[0] == NodeId(1))).await;
+    let other = find_key(&members[0], "b", |primaries| primaries[0] == NodeId(1));
+    put_within(&members[0], put_of(&other), DEADLINE).await.unwrap();
     let node = &members[0].node;
     let epoch = node.cluster.store.ring().unwrap().epoch();
     let prepare = Prepare { ballot: Ballot::default().next_in(epoch).unwrap(), gc_fence: GcFence::default() };
@@ -82,46 +82,6 @@ async fn a_proposer_begins_no_round_in_an_epoch_that_its_acceptors_have_left() {
     assert!(matches!(refusal, RequestError::ConditionNotMet(_)), "{refusal}");
     assert_eq!(rounds(), rounds_before);
     assert!(members[0].node.counters.snapshot()["strict_rounds_overtaken"] > 0, "n1 has read in its old epoch");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_key_returns_to_its_only_writer_ten_seconds_after_another_region_has_written_it() {
-    let _clock = PausedClock::install();
-    let (_, members) = stretched("80ms").await;
-    let key = find_key(&members[0], "a", |primaries| primaries[0] == NodeId(1));
-    trips_of_write(&members[2], &key).await;
-    assert_eq!(trips_of_write(&members[1], &key).await, 3);
-
-    write_for(Duration::from_secs(10), &members[1], &key).await;
-    assert_eq!(trips_of_write(&members[1], &key).await, 2);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_key_stays_with_its_first_primary_while_its_writes_overlap() {
-    let _clock = PausedClock::install();
-    let (_, members) = stretched("80ms").await;
-    for writers in [[0, 1], [1, 2], [1, 1]] {
-        let key = find_key(&members[0], &format!("{writers:?}"), |primaries| primaries[0] == NodeId(1));
-        trips_of_write(&members[0], &key).await;
-        join_all(writers.map(|writer| write_for(Duration::from_secs(25), &members[writer], &key))).await;
-        let overtaken = members.iter().map(|member| member.node.counters.snapshot()["strict_rounds_overtaken"]);
-        assert_eq!(overtaken.sum::<u64>(), 0, "{writers:?}");
-    }
-}
-
-async fn write_for(time: Duration, member: &Started, key: &ObjectKey) {
-    let began = Instant::now();
-    while began.elapsed() < time {
-        trips_of_write(member, key).await;
-    }
-}
-
-async fn trips_of_write(member: &Started, key: &ObjectKey) -> u128 {
-    let mut put = put_of(key);
-    put.options.first_attempt = true;
-    let began = Instant::now();
-    put_within(member, put, DEADLINE).await.unwrap();
-    began.elapsed().as_millis() / TRIP.as_millis()
 }
 
 fn put_of(key: &ObjectKey) -> PutRequest {

@@ -62,7 +62,7 @@ use starling_proto::hello::Class;
 use starling_proto::lead_timer::LeadTimer;
 use starling_proto::trace::Trace;
 
-pub(crate) use self::strict::{Absence, ProposerMessage, key_busy, majority};
+pub(crate) use self::strict::{Absence, key_busy, majority};
 use crate::cluster::Cluster;
 use crate::cluster::link::{CallTimes, Link, READ_SILENCE};
 use crate::cluster::standing::NotServing;

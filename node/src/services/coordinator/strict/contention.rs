@@ -3,9 +3,6 @@
 //! A proposer near the client saves one round trip of three. But a contest between distant proposers takes seconds. So a
 //! key is *contended* for a while after another region has begun a round for it, or after a conflict. The commands for
 //! such a key go to its first primary, where all regions share one queue.
-//!
-//! The first primary's round for this node's own command is no sign of contention. Otherwise a key would never return to
-//! the region of its only writer. Overlapping commands do count, because a nearby round would overtake the earlier command.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +20,6 @@ use starling_proto::strict::{Decided, Decision, Propose};
 use super::batch::{IfOvertaken, needs_output};
 use super::majority;
 use super::route::{Route, is_retry};
-use crate::runtime::lock;
 use crate::services::coordinator::route::outcome_unknown;
 use crate::services::coordinator::{Coordinator, Request};
 
@@ -31,25 +27,9 @@ const CONTENDED_FOR: Duration = Duration::from_secs(10);
 /// Keys share this many slots. A key that loses its slot may cause one more conflict.
 const SLOTS: u64 = 4096;
 
-/// The last contended key of each slot.
+/// The last contended key of each slot, and the time of its conflict.
 #[derive(Default)]
-pub(super) struct ContendedKeys(BTreeMap<u64, Contention>);
-
-struct Contention {
-    key: Token,
-    contended_at: Instant,
-    /// Whether this node has forwarded a command, and has seen neither the proposer's accept nor its answer.
-    expects_round: bool,
-}
-
-/// A message from which an acceptor learns that a peer works on a key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ProposerMessage {
-    /// A transaction blocks a command of the peer.
-    Blocked,
-    Prepare,
-    Accept,
-}
+pub(super) struct ContendedKeys(BTreeMap<u64, (Token, Instant)>);
 
 impl Coordinator {
     /// Decides a command that a peer has routed to this node.
@@ -86,9 +66,9 @@ impl Coordinator {
     }
 
     /// Notes that a peer runs a round for the key, or waits for its turn.
-    pub(crate) fn note_proposer(&self, peer: NodeId, key: &ObjectKey, message: ProposerMessage) {
+    pub(crate) fn note_proposer(&self, peer: NodeId, key: &ObjectKey) {
         if !self.cluster.distance_to(peer).is_zero() {
-            lock(&self.proposer.contended).note_message(Token::of(key), message, Instant::now());
+            self.proposer.note_contended(key);
         }
     }
 
@@ -142,43 +122,11 @@ impl Coordinator {
 
 impl ContendedKeys {
     pub fn note(&mut self, key: Token, now: Instant) {
-        let expects_round = self.get_mut(key).is_some_and(|known| known.expects_round);
-        self.0.insert(key.0 % SLOTS, Contention { key, contended_at: now, expects_round });
+        self.0.insert(key.0 % SLOTS, (key, now));
     }
 
     pub fn contains(&self, key: Token, now: Instant) -> bool {
-        self.0.get(&(key.0 % SLOTS)).is_some_and(|known| known.key == key && now < known.contended_at + CONTENDED_FOR)
-    }
-
-    /// Notes that this node sends a command to a distant proposer.
-    pub fn begin_forward(&mut self, key: Token, now: Instant) {
-        if self.contains(key, now)
-            && let Some(known) = self.get_mut(key)
-            && std::mem::replace(&mut known.expects_round, true)
-        {
-            known.contended_at = now;
-        }
-    }
-
-    /// Stops expecting a round. A read or a failed condition may be answered without one.
-    pub fn end_forward(&mut self, key: Token) {
-        if let Some(known) = self.get_mut(key) {
-            known.expects_round = false;
-        }
-    }
-
-    fn note_message(&mut self, key: Token, message: ProposerMessage, now: Instant) {
-        match (message, self.get_mut(key).filter(|known| known.expects_round)) {
-            (ProposerMessage::Prepare, Some(_)) => {}
-            (ProposerMessage::Accept, Some(known)) => known.expects_round = false,
-            (ProposerMessage::Blocked, _) | (ProposerMessage::Prepare | ProposerMessage::Accept, None) => {
-                self.note(key, now);
-            }
-        }
-    }
-
-    fn get_mut(&mut self, key: Token) -> Option<&mut Contention> {
-        self.0.get_mut(&(key.0 % SLOTS)).filter(|known| known.key == key)
+        self.0.get(&(key.0 % SLOTS)).is_some_and(|(last, since)| *last == key && now < *since + CONTENDED_FOR)
     }
 }
 
@@ -191,23 +139,6 @@ mod tests {
         let (mut keys, now) = (ContendedKeys::default(), Instant::now());
         keys.note(Token(7), now);
         assert!(keys.contains(Token(7), now) && !keys.contains(Token(7 + SLOTS), now));
-        (0..2).for_each(|_| keys.begin_forward(Token(7), now + CONTENDED_FOR));
         assert!(!keys.contains(Token(7), now + CONTENDED_FOR));
-    }
-
-    #[test]
-    fn only_the_round_of_a_single_forwarded_command_is_no_sign_of_contention() {
-        let stays_contended = |forwards, messages: &[ProposerMessage]| {
-            let (mut keys, began) = (ContendedKeys::default(), Instant::now());
-            keys.note(Token(7), began);
-            let later = began + CONTENDED_FOR / 2;
-            (0..forwards).for_each(|_| keys.begin_forward(Token(7), later));
-            messages.iter().for_each(|message| keys.note_message(Token(7), *message, later));
-            keys.contains(Token(7), began + CONTENDED_FOR)
-        };
-        let round = [ProposerMessage::Prepare, ProposerMessage::Accept];
-        assert!(!stays_contended(1, &round));
-        assert!(stays_contended(0, &round) && stays_contended(2, &round));
-        assert!(stays_contended(1, &round.repeat(2)) && stays_contended(1, &[ProposerMessage::Blocked]));
     }
 }

@@ -40,7 +40,6 @@ use starling_proto::data::RequestError;
 
 use self::batch::Queues;
 use self::contention::ContendedKeys;
-pub(crate) use self::contention::ProposerMessage;
 pub(crate) use self::get::Absence;
 pub(crate) use self::obstacles::key_busy;
 use crate::runtime::lock;

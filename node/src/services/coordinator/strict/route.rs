@@ -6,14 +6,13 @@
 //! If the first primary is distant, the nearest primary proposes, unless the key is contended (`contention.rs`).
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use starling_core::distance::patience_for_live_node;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::report::Failure;
 use starling_core::strict::Attempt;
-use starling_core::token::Token;
 use starling_core::write_routing::{Action, Coordinator as Target, Event, RoutingPlan, WriteRouting};
 use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
@@ -25,7 +24,6 @@ use starling_proto::strict::{Command, Decided, Propose};
 use super::batch::{needs_output, time_parked};
 use super::majority;
 use crate::cluster::link::time_to_send;
-use crate::runtime::lock;
 use crate::services::coordinator::route::{Forwarded, attempt_of, attempt_of_primary, outcome_unknown};
 use crate::services::coordinator::{Coordinator, Request};
 
@@ -147,11 +145,7 @@ impl Coordinator {
         } else if !trip.is_zero() {
             let patience = self.distant_patience_for(to, route, trip).min(longest.max(LEAST_DISTANT_TRIPS * trip));
             let patience = patience_for_live_node(patience, trip, request.time_left());
-            let key = Token::of(&propose.key);
-            lock(&self.proposer.contended).begin_forward(key, Instant::now());
-            let answer = self.propose_across_regions(to, patience, request, propose).await;
-            lock(&self.proposer.contended).end_forward(key);
-            answer
+            self.propose_across_regions(to, patience, request, propose).await
         } else {
             self.propose_within(to, self.patience_for(to, &propose.command).min(longest), request, propose).await
         };
