@@ -133,12 +133,22 @@ async fn a_refusal_of_a_hedge_that_was_sent_over_two_connections_leaves_the_outc
         let forgotten = if place == 0 { Arc::default() } else { Arc::clone(&firewall) };
         MockNode { script: Some(Arc::new(script)), forgotten, ..node }
     };
-    let bucket = connect(start(2, node).await.0).await.strict("b").unwrap();
-    for key in 0..100 {
-        bucket.get(format!("k{key}")).await.unwrap();
+    let (seed, addresses) = start(2, node).await;
+    let options = ClientOptions { timeout: 10 * TIMEOUT, patience: TIMEOUT };
+    let client = Client::connect_with([seed], options).await.unwrap();
+    let (bucket, layout) = (client.strict("b").unwrap(), client.layout());
+    let keys = Vec::from_iter((0..100).map(|key| format!("k{key}")));
+    for key in &keys {
+        bucket.get(key.clone()).await.unwrap();
     }
+    // The places of the nodes are those of a plain key, so a strict key has to be chosen to match.
+    let begins_at_first_node = |key: &String| {
+        let key = ObjectKey::new(bucket.name().clone(), key.clone()).unwrap();
+        layout.member(layout.primaries_of(&key)[0]).unwrap().address == addresses[0]
+    };
+    let key = keys.into_iter().find(begins_at_first_node).unwrap();
     firewall.notify_waiters();
-    let result = bucket.put("k", "v").send().await;
+    let result = bucket.put(key, "v").send().await;
     hedged.get_or_init(|| ());
     let error = result.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::OutcomeUnknown);
