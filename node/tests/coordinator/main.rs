@@ -20,6 +20,7 @@ mod feed;
 mod forwarding;
 mod listings;
 mod reads;
+mod removals;
 mod retries;
 mod scans;
 mod tombstone_gc;

@@ -10,7 +10,9 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use starling_core::change::Change;
 use starling_core::coordinate::{self, ObjectLimits};
+use starling_core::datatype::{DataType, TypedWrite};
 use starling_core::dot_generator::{DotGenerator, OwnCounter, TrustedCounters};
+use starling_core::expiry::ExpiryTime;
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, RequestId, Run};
 use starling_core::kind::ValueKind;
@@ -315,8 +317,20 @@ pub fn siblings_of(values: impl IntoIterator<Item = Value>) -> Object {
         .fold(Object::default(), |before, value| written(&before, CausalContext::default(), value, &mut counter))
 }
 
+/// A counter that another node has set to one.
+pub fn counter_at_one(time: ExpiryTime) -> Object {
+    let typed = Some(Box::new(TypedWrite::new(DataType::Counter, &live("1"), None, time).unwrap()));
+    let kind = ValueKind::Typed(DataType::Counter);
+    let write = coordinate::Mutation { kind, typed, ..mutation(CausalContext::default(), live("1")) };
+    applied(&Object::default(), write, &mut None)
+}
+
 fn written(before: &Object, seen: CausalContext, value: Value, counter: &mut Option<OwnCounter>) -> Object {
-    let write = coordinate::Mutation {
+    applied(before, mutation(seen, value), counter)
+}
+
+fn mutation(seen: CausalContext, value: Value) -> coordinate::Mutation {
+    coordinate::Mutation {
         value,
         seen,
         request: RequestId(rand::random()),
@@ -328,7 +342,10 @@ fn written(before: &Object, seen: CausalContext, value: Value, counter: &mut Opt
         is_retry: false,
         receipt_only: false,
         fresh_birth: Birth(rand::random()),
-    };
+    }
+}
+
+fn applied(before: &Object, write: coordinate::Mutation, counter: &mut Option<OwnCounter>) -> Object {
     let minter = DotGenerator { directory: DirectoryId(102), run: 1, trusted: TrustedCounters::OfThisRun };
     let (mut after, limits) = (before.clone(), ObjectLimits { siblings: 2, bytes: 1 << 20 });
     coordinate::coordinate(&mut after, counter, write, &minter, &limits).unwrap();

@@ -1,17 +1,21 @@
 //! What requests for counters, sets and maps need beyond the steps of plain requests. [`starling_core::datatype`] has the rules.
 
+use std::mem;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use starling_core::datatype::{TypedWrite, Update, UpdateAttempt, is_ttl_applied, must_read_first};
 use starling_core::expiry::ExpiryTime;
 use starling_core::fault::{self, Fault};
+use starling_core::get::Answer;
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::object::Object;
 use starling_core::quorum::Level;
-use starling_core::report::{Outcome, Refusal, ReplicaReport, Role};
+use starling_core::report::{Refusal, Role};
 use starling_proto::data::{
     Effect, Expiry, GetRequest, PutReply, PutRequest, RequestError, STALE_CONTEXT, Ttl, UNSEEN_CONTEXT,
 };
@@ -99,14 +103,14 @@ impl Coordinator {
         self: &Arc<Self>,
         request: &Request,
         put: &PutRequest,
-        mut own: Attempt,
+        own: Attempt,
     ) -> Attempt {
         if !is_behind(&own) {
             return own;
         }
         let read = |r, pr| {
             let get = GetRequest { r, pr, ..GetRequest::new(put.key.clone()) };
-            Arc::clone(self).read(request.clone(), get).map(Result::ok).boxed()
+            Arc::clone(self).read(request.clone(), get).map(|found| Some(found.ok()?.answer)).boxed()
         };
         let primaries = request.ring.read().primaries_of(&put.key);
         let mut read_of_all = read(Level::All, Level::All);
@@ -114,26 +118,44 @@ impl Coordinator {
             // A task lets the read finish even if it is not needed. Otherwise its peers would seem silent.
             read_of_all = self.cluster.tasks.spawn_for_request(read_of_all).map(|read| read.ok().flatten()).boxed();
         }
-        let mut replies = Vec::new();
-        for read in [read(put.r, Level::Default), read_of_all] {
-            let Some(found) = read.await else { return own };
-            replies = found.answer.replicas;
-            if self.catch_up(request, put.key.clone(), found.answer.object).await.is_err() {
-                return own;
+        let catch_up_with = |read| self.retry_after(read, request, put, &own);
+        let retried = async {
+            catch_up_with(read(put.r, Level::Default)).await?;
+            let answer = catch_up_with(read_of_all).await?;
+            let holders = primaries.iter().flat_map(|primary| self.cluster.holders_of_hints_for(*primary));
+            let holders: Vec<NodeId> = holders.collect();
+            // A hint may have the missing writes.
+            if !holders.iter().all(|holder| answer.has_merged(*holder)) {
+                return ControlFlow::Break(own.clone());
             }
-            own = attempt_of(self.coordinate(request.clone(), put.clone(), OwnCopy::CaughtUp).await);
-            if !is_behind(&own) {
-                return own;
+            // A holder may have handed its hint off after the primary's answer, and before its own.
+            if !holders.is_empty() {
+                catch_up_with(read(Level::All, Level::All)).await?;
             }
+            ControlFlow::Continue(())
+        };
+        retried.await.break_value().unwrap_or_else(|| {
+            // Most likely, tombstone GC has removed the key since the read. No retry could succeed then.
+            let message = "the context covers writes that no primary has: read the key again".to_owned();
+            attempt_of(Err(RequestError::other(STALE_CONTEXT, Effect::NothingDone, message)))
+        })
+    }
+
+    /// Catches up with the result of `read`, and tries the put again. Continues if this node's copy is still behind.
+    /// The answer then has only its reports.
+    async fn retry_after(
+        self: &Arc<Self>,
+        read: BoxFuture<'_, Option<Answer>>,
+        request: &Request,
+        put: &PutRequest,
+        refused: &Attempt,
+    ) -> ControlFlow<Attempt, Answer> {
+        let Some(mut answer) = read.await else { return ControlFlow::Break(refused.clone()) };
+        if self.catch_up(request, put.key.clone(), mem::take(&mut answer.object)).await.is_err() {
+            return ControlFlow::Break(refused.clone());
         }
-        // A hint may have the missing writes, unless its holder has answered the last read.
-        let mut holders = primaries.iter().flat_map(|primary| self.cluster.holders_of_hints_for(*primary));
-        if holders.any(|holder| !has_answered(holder, &replies)) {
-            return own;
-        }
-        // Most likely, tombstone GC has removed the key since the read. No retry could succeed then.
-        let message = "the context covers writes that no primary has: read the key again".to_owned();
-        attempt_of(Err(RequestError::other(STALE_CONTEXT, Effect::NothingDone, message)))
+        let attempt = attempt_of(self.coordinate(request.clone(), put.clone(), OwnCopy::CaughtUp).await);
+        if is_behind(&attempt) { ControlFlow::Continue(answer) } else { ControlFlow::Break(attempt) }
     }
 
     /// Merges the result of a read into this node's copy.
@@ -150,10 +172,6 @@ impl Coordinator {
         let fence = request.fences.over(epoch, layout.partition_of(&key));
         self.cluster.store.merge(epoch, fence, key, object, role).await
     }
-}
-
-fn has_answered(node: NodeId, replies: &[ReplicaReport]) -> bool {
-    replies.iter().any(|reply| reply.node == node && matches!(reply.outcome, Outcome::Found { .. } | Outcome::NotFound))
 }
 
 fn is_behind((_, result): &Attempt) -> bool {
