@@ -46,7 +46,7 @@ impl Router {
         lock(&self.nodes).begin_trial(address, began);
         let connection = match self.pool.established(address) {
             Some(connection) => connection,
-            None => Box::pin(self.dial(address, until)).await?,
+            None => Box::pin(self.dial(request, address, began, until)).await?,
         };
         let call_over = |connection: Connection| async move {
             let _permit = connection.in_flight.acquire().await;
@@ -79,14 +79,12 @@ impl Router {
         if check.is_some() && ended.is_err() {
             (ended, until) = Box::pin(wait_if_alive(request, newest, until, answer)).await;
         }
-        // A live node has not failed if an earlier attempt has left it too little time. With less than half of the
-        // patience, even a healthy node may have sent nothing yet, because its replicas can be distant.
+        // A live node has not failed if an earlier attempt has left it too little time.
         let no_answer = |at: Instant| {
             let waited = at.saturating_duration_since(began);
             let error = AttemptError::Unknown(no_answer_within(waited));
             let is_cut_short = live_since.is_some() && until == request.deadline;
-            let had_no_chance = waited < (request.patience / 2).min(began - request.began);
-            if had_no_chance || (is_cut_short && newest().has_answered_since(began.into())) {
+            if had_no_chance(request, began, waited) || (is_cut_short && newest().has_answered_since(began.into())) {
                 error
             } else {
                 self.node_failed(address, error)
@@ -128,7 +126,13 @@ impl Router {
         }
     }
 
-    async fn dial(&self, address: &str, until: Instant) -> Result<Connection, AttemptError> {
+    async fn dial(
+        &self,
+        request: &RequestContext,
+        address: &str,
+        began: Instant,
+        until: Instant,
+    ) -> Result<Connection, AttemptError> {
         let connection = self.pool.get(address, self.cluster());
         let error = match tokio::time::timeout_at(until.into(), connection).await {
             Ok(Ok(connection)) => return Ok(connection),
@@ -145,7 +149,13 @@ impl Router {
             }
             Ok(Err(error)) if error.is_denied() => AttemptError::Insecure(no_secure_connection(&error, address)),
             Ok(Err(error)) => AttemptError::NotDone(error.to_string()),
-            Err(_elapsed) => AttemptError::NotDone("could not be reached in time".to_owned()),
+            Err(_elapsed) => {
+                let error = AttemptError::NotDone("could not be reached in time".to_owned());
+                if had_no_chance(request, began, until.saturating_duration_since(began)) {
+                    return Err(error);
+                }
+                error
+            }
         };
         Err(self.node_failed(address, error))
     }
@@ -213,6 +223,13 @@ impl Router {
         let members = unreached.filter_map(|report| map.layout().member(report.node));
         members.map(|member| map.address(member)).collect()
     }
+}
+
+/// With less than half of the patience, even a healthy node may have sent nothing yet, because it or its replicas can be
+/// distant. That excuses only an attempt that had less time than the attempts before it. Otherwise a client with a short
+/// timeout would never avoid a frozen node.
+fn had_no_chance(request: &RequestContext, began: Instant, waited: Duration) -> bool {
+    waited < (request.patience / 2).min(began - request.began)
 }
 
 /// Pings the node and waits until `end`, or until the deadline if the node is alive. Returns the result, and the time limit

@@ -240,6 +240,20 @@ async fn a_node_is_not_avoided_because_a_failed_dial_has_left_it_little_time() {
     assert_eq!(nodes_tried(&bucket, Duration::from_secs(1)).await, addresses[1..2]);
 }
 
+/// A distant node needs several round trips for its handshake, so it can seem as frozen as the second node here.
+#[tokio::test]
+async fn a_node_is_not_avoided_because_a_failed_dial_has_left_little_time_for_its_own_dial() {
+    let behaviours = [Behaviour::IsFrozen, Behaviour::IsFrozen, Behaviour::IsSilent];
+    let (seed, addresses) = start(3, |place, node| MockNode { behaviour: behaviours[place], ..node }).await;
+    let client = Client::builder([seed]).patience(Duration::from_secs(3)).connect().await.unwrap();
+    let bucket = client.bucket("b").unwrap();
+    for (timeout, expected) in [(1900, &addresses[..2]), (500, &addresses[1..2])] {
+        let error = bucket.put("k", "v").if_absent().timeout(Duration::from_millis(timeout)).await.unwrap_err();
+        let ClientError::Unavailable { tried } = error else { panic!("{error}") };
+        assert_eq!(Vec::from_iter(tried.into_iter().map(|attempt| attempt.address)), expected);
+    }
+}
+
 #[tokio::test]
 async fn a_request_ends_at_its_deadline_during_the_handshake_and_during_the_call() {
     for behaviour in [Behaviour::IsFrozen, Behaviour::IsSilent] {
