@@ -85,17 +85,23 @@ fn fragile_bucket(bucket: &BucketName, voters: &Voters, layout: &Layout) -> Opti
 fn losses(probes: &[NodeProbe], voters: &Voters, layout: &Layout) -> Vec<Problem> {
     let stopped_now = voters.what_stops().map(|stopped| {
         let finding = format!("{}, so {stopped} may be unavailable now", voters.cause());
-        Problem::warning(finding, "check from another zone that those members are down, and start them again")
+        Problem::warning(
+            finding,
+            "run `starling doctor` from another zone too, and repair the members or links that both runs report",
+        )
     });
     if voters.share_without_majority(layout.replicas()).is_some() {
         return Vec::from_iter(stopped_now);
     }
-    let of_zone = |zone| outage_of(zone, probes, voters).or_else(|| loss_of(zone, probes, voters, layout));
+    let of_zone = |zone| outage_of(zone, probes, voters, layout).or_else(|| loss_of(zone, probes, voters, layout));
     stopped_now.into_iter().chain(zones(layout).into_iter().filter_map(of_zone)).collect()
 }
 
-/// None unless the whole zone is down or cut off.
-fn outage_of(zone: &Zone, probes: &[NodeProbe], voters: &Voters) -> Option<Problem> {
+/// None unless the whole zone is down or cut off, and the other zones have a majority without it.
+fn outage_of(zone: &Zone, probes: &[NodeProbe], voters: &Voters, layout: &Layout) -> Option<Problem> {
+    if voters.clone().without(zone).share_without_majority(layout.replicas()).is_some() {
+        return None;
+    }
     let mut serving = probes.iter().filter(|probe| probe.serves() && voters.is_in(zone, probe.peer.node)).peekable();
     let (state, advice) = if serving.peek().is_none() {
         ("down", "start its nodes again, or replace them if the zone will not return")
@@ -118,7 +124,7 @@ fn loss_of(zone: &Zone, probes: &[NodeProbe], voters: &Voters, layout: &Layout) 
     let left = voters.clone().without(zone);
     if let Some(cost) = left.what_stops() {
         let finding = format!("{}, so the loss of zone {zone} would stop {cost}", left.cause());
-        return Some(Problem::warning(finding, "wait until those members work again"));
+        return Some(Problem::warning(finding, "take no zone down until that is repaired"));
     }
     let mut members = probes.iter().filter(|probe| probe.serves() && voters.is_in(zone, probe.peer.node));
     let is_elsewhere = |node: &NodeId| layout.member(*node).is_some_and(|member| member.zone != *zone);
@@ -152,6 +158,10 @@ mod tests {
     fn layout_of(members: &[Member], buckets: BTreeMap<BucketName, BucketRules>) -> Layout {
         let (cluster, partitions, replicas) = (layout().cluster(), layout().partitions(), layout().replicas());
         Layout::first(FirstLayout { cluster, partitions, replicas, members: members.to_vec(), buckets }).unwrap()
+    }
+
+    fn missed(node: u64) -> PeerProbe {
+        PeerProbe { node: NodeId(node), address: String::new(), outcome: Err(String::new()) }
     }
 
     fn text_with(layout: &Layout, probes: &[NodeProbe]) -> String {
@@ -226,10 +236,20 @@ mod tests {
     #[test]
     fn a_zone_that_is_cut_off_counts_as_lost() {
         let mut probes = stretched(80);
-        let missed = |node| PeerProbe { node: NodeId(node), address: String::new(), outcome: Err(String::new()) };
         probes[2].reached = Ok([1, 2, 4, 5].map(missed).into());
         let text = examine(&probes).text();
         assert!(text.contains("zone z3 is cut off, and strict keys") && !text.contains("loss of zone z3"), "{text}");
+        assert!(text.contains("the loss of zone z1 would stop 100"), "{text}");
+    }
+
+    #[test]
+    fn clients_are_not_sent_away_from_the_only_zone_with_a_majority() {
+        let mut members = layout().members()[..3].to_vec();
+        members[2].zone = members[0].zone.clone();
+        let mut probes = stretched(80);
+        probes[1].reached = Ok([1, 3].map(missed).into());
+        let text = text_with(&layout_of(&members, BTreeMap::new()), &probes[..3]);
+        assert!(text.contains("zone z2 is cut off") && !text.contains("zone z1 is cut off"), "{text}");
         assert!(text.contains("the loss of zone z1 would stop 100"), "{text}");
     }
 
