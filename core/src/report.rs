@@ -34,7 +34,7 @@ pub enum Refusal {
     NotAMember,
     /// The replica's layout differs from the sender's.
     OtherLayout,
-    /// The replica received or processed the request after the deadline.
+    /// The node could not carry out the request before its deadline.
     DeadlinePassed,
     /// The object does not fit into a message.
     TooLarge,
@@ -84,7 +84,7 @@ impl fmt::Display for Refusal {
             Refusal::StorageFailed => "has stopped after a failed sync",
             Refusal::NotAMember => "is not a member of the layout",
             Refusal::OtherLayout => "has another layout",
-            Refusal::DeadlinePassed => "received the request after its deadline",
+            Refusal::DeadlinePassed => "had too little time for the request",
             Refusal::TooLarge => "cannot send or take an object this large",
             Refusal::ClockDrift => {
                 "has a clock that is too far from its peers' clocks, or was not compared with them yet"
