@@ -14,7 +14,7 @@ const DEBUG: &str = "debug";
 
 static BUILD_ID: OnceLock<String> = OnceLock::new();
 
-/// For example `0.1.5 (0123456789ab)`. Without a commit, the brackets hold `debug` or `unknown`.
+/// For example `0.2.0 (0123456789ab)`. Without a commit, the brackets hold `debug` or `unknown`.
 pub fn build_id() -> &'static str {
     BUILD_ID.get_or_init(|| describe(None))
 }
