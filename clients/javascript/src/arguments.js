@@ -1,7 +1,8 @@
 // Checks and converts the arguments of operations.
 
-import { randomBytes, randomUUID } from "node:crypto";
+import { randomBytes } from "node:crypto";
 
+import { isStrictType } from "./bucket-types.js";
 import { InvalidRequest } from "./errors.js";
 import { JSON_TYPE, isJson } from "./json.js";
 import { CONTEXT, METADATA_PREFIX, bytesOf } from "./objects.js";
@@ -87,12 +88,36 @@ export function nameBytes(name) {
   return bytesOf(name);
 }
 
+/**
+ * The `pr` or the `pw` of a request. A sloppy quorum needs no primary, so fallbacks count.
+ * @param {string | undefined} type The bucket type.
+ * @param {import("./index.js").Quorum | undefined} given
+ * @param {boolean | undefined} sloppy
+ */
+export function primariesOf(type, given, sloppy) {
+  if (!sloppy) return given;
+  if (isStrictType(type)) {
+    throw new InvalidRequest("a strict key always needs a majority of its primaries: leave out sloppy");
+  }
+  if (given !== undefined) throw new InvalidRequest("sloppy means pr=0 and pw=0: leave out either sloppy, or pr and pw");
+  return 0;
+}
+
+/**
+ * The parameters of a write of one key. The reads inside a sloppy write are sloppy too.
+ * @param {string | undefined} type The bucket type.
+ * @param {import("./index.js").WriteOptions} options
+ */
+export function writeQuorums(type, { w, pw: given, sloppy }) {
+  const pw = primariesOf(type, given, sloppy);
+  return { w, pw, pr: pw === 0 ? 0 : undefined };
+}
+
 /** @param {import("./index.js").WriteOptions} options */
 export function writeHeaders({ context, ifUnchanged, idempotencyKey }, isStrict = false) {
   if (isStrict) checkStrictContext(context);
   return {
-    [IDEMPOTENCY_KEY]: idempotencyKey ?? randomUUID().replaceAll("-", ""),
-    ...(isStrict && strictIdentity(idempotencyKey)),
+    ...identityHeaders(idempotencyKey),
     "x-riak-if-not-modified": ifUnchanged ? (context ?? "") : undefined,
     [CONTEXT]: ifUnchanged || context === "" ? undefined : context,
   };
@@ -107,10 +132,12 @@ export function checkStrictContext(context) {
 }
 
 /**
- * The headers that identify a strict write. By the date in the id, a key knows whether it can judge a retry.
+ * The headers that identify a write. By the date in the id, a key knows whether it can judge a retry.
+ *
+ * The caller's own idempotency key is never a first attempt, because an earlier call may have used it.
  * @param {string} [idempotencyKey]
  */
-export function strictIdentity(idempotencyKey) {
+export function identityHeaders(idempotencyKey) {
   return { [IDEMPOTENCY_KEY]: idempotencyKey ?? newIdempotencyKey(), [FIRST_ATTEMPT]: String(!idempotencyKey) };
 }
 

@@ -37,6 +37,7 @@ const KINDS_OF_STATUSES = new Map([
  * @property {boolean} [hasIncrement]
  * @property {boolean} [hasJsonVerdict] The body of a verdict is JSON, and not text.
  * @property {boolean} [isProbe] The request fails instead of backing off for a retry.
+ * @property {boolean} [isStrict] The request is a write of strict keys or of a lock.
  * @property {boolean} [isRetry] An attempt in another region may still be under way.
  * @property {() => void} [onQueued] Called if the request times out while it waits for a slot.
  * @property {string} [feature] What a node lacks if it does not know the path.

@@ -3,7 +3,7 @@
 // The router repeats a batch as it repeats any request, but each repetition contains only the keys that may be retried.
 // Each key keeps its own list of failures, so it gets the error that a single request would get.
 
-import { strictIdentity } from "./arguments.js";
+import { identityHeaders } from "./arguments.js";
 import { FailedAttempt } from "./attempt.js";
 import { Misunderstood } from "./check.js";
 import { OutcomeUnknown, StarlingError, Unavailable } from "./errors.js";
@@ -19,10 +19,10 @@ const MAX_BYTES = 1_000_000;
  * @typedef {object} Item The request of one key.
  * @property {string} json
  * @property {(result: any) => object | Promise<object>} interpret
- * @property {() => Promise<object>} sendAlone
+ * @property {(idempotencyKey?: string) => Promise<object>} sendAlone
  * @property {(Failure & { node: string })[]} failures
  * @property {string} [writtenKey] Only for a write.
- * @property {string} [idempotencyKey] Only for a write. A strict write without one gets the id of its batch.
+ * @property {string} [idempotencyKey] Only for a write. A write without one gets the id of its batch.
  * @property {boolean} [isStrict] Only for a write.
  * @property {object} [result] The result or the error, once the key is settled.
  * @typedef {{ path: string, listName: string, query: object, timeout: number | undefined }} Route
@@ -82,10 +82,13 @@ class Batch {
    */
   async send(router, { path, listName, query, timeout }) {
     const body = () => Buffer.from(`{"${listName}":[${this.#pending.map(({ json }) => json).join()}]}`);
-    // The id is dated only now, because the earlier batches may have taken long.
-    const identity = this.#pending[0].isStrict ? strictIdentity() : undefined;
+    // The id is dated only now, because the earlier batches may have taken long. Each key remembers its ids
+    // separately, so the writes can share one id.
+    const { writtenKey, isStrict } = this.#pending[0];
+    const identity = writtenKey === undefined ? undefined : identityHeaders();
     for (const item of this.#pending) item.idempotencyKey ??= identity?.[IDEMPOTENCY_KEY];
-    const request = { method: "POST", path, query, headers: { "content-type": "application/json", ...identity }, body };
+    const headers = { "content-type": "application/json", ...identity };
+    const request = { method: "POST", path, query, headers, body, isStrict };
     const deadline = router.deadline(timeout);
     try {
       await router.send(request, deadline, this.#interpret.bind(this), this.#note.bind(this));
@@ -119,7 +122,9 @@ class Batch {
     this.#pending = asked.slice(0, results.length).filter(({ result }) => !result);
     this.#failures = results.filter(({ error }) => error).map(({ error }) => failureOf(error));
     this.#isAnswered = true;
-    const failure = this.#failures.find(({ kind }) => !FINAL_ERRORS.has(kind)) ?? this.#failures[0];
+    const retried = this.#failures.filter(({ kind }) => !FINAL_ERRORS.has(kind));
+    // This failure decides the retry. That retry must be marked if any of its writes may have been applied.
+    const failure = retried.find(mayBeApplied) ?? retried[0] ?? this.#failures[0];
     if (failure) throw new FailedAttempt(failure);
   }
 
@@ -147,7 +152,7 @@ async function sendEachAlone(items) {
   let isDown = false;
   for (const item of items) {
     try {
-      if (!isDown) item.result = await item.sendAlone();
+      if (!isDown) item.result = await item.sendAlone(item.idempotencyKey);
     } catch (error) {
       if (!(error instanceof StarlingError)) throw error;
       [item.result, isDown] = [error, error.constructor === Unavailable];

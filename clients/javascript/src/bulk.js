@@ -1,16 +1,14 @@
 // The operations on many keys: scans, bulk gets and bulk writes.
 
-import { randomUUID } from "node:crypto";
-
 import { checkStrictContext, listOf, nameBytes, optionsOf, partitionParameters, refuse } from "./arguments.js";
-import { secondsOf, valueHeaders } from "./arguments.js";
+import { primariesOf, secondsOf, valueHeaders } from "./arguments.js";
 import { sendInBatches } from "./batches.js";
 import { isStrictType } from "./bucket-types.js";
 import { Misunderstood } from "./check.js";
 import { InvalidRequest } from "./errors.js";
 import { isJson } from "./json.js";
 import { fetchedOfJson, jsonOf, keyOf, valueBytes } from "./objects.js";
-import { contextReader, flagOf } from "./paging.js";
+import { contextReader, flagOf, sendPage } from "./paging.js";
 import { prefixOf, withParts } from "./parts.js";
 
 /** The result of every delete. A node without bulk requests reports nothing else about a delete. */
@@ -34,8 +32,8 @@ const DELETED = Object.freeze({ context: undefined, siblingCount: 0, expiresAt: 
  * @param {Options} options
  */
 export async function* scanPages({ router, type, name, resolve }, options) {
-  const { prefix = "", values = true, clocks, tombstones, partitions, cursor, pageSize, ...unknown } =
-    optionsOf(options);
+  const { prefix = "", values = true, clocks, tombstones, partitions, cursor, ...rest } = optionsOf(options);
+  const { pageSize, allowIncomplete, ...unknown } = rest;
   refuse(unknown);
   const { sent, matches } = prefixOf(prefix);
   const query = {
@@ -50,9 +48,12 @@ export async function* scanPages({ router, type, name, resolve }, options) {
   /** @type {(from: string | undefined, hasClocks: boolean) => ReturnType<typeof pageOf>} */
   const send = (from, hasClocks) => {
     const ofPage = { ...query, clocks: flagOf(hasClocks), cursor: from };
-    const get = { method: "GET", path: "/v1/scan", query: ofPage, headers: {}, body: undefined };
+    const get = { method: "GET", path: "/v1/scan", headers: {}, body: undefined };
     const interpret = (/** @type {Verified} */ response) => pageOf(response, from, resolve);
-    return router.send(get, router.deadline(), interpret, refuseOlderNode);
+    const deadline = router.deadline();
+    return sendPage(allowIncomplete, (parameters) =>
+      router.send({ ...get, query: { ...ofPage, ...parameters } }, deadline, interpret, refuseOlderNode),
+    );
   };
   const readPage = contextReader({ values, contexts: clocks });
   const request = (/** @type {string | undefined} */ from) => readPage((hasClocks) => send(from, hasClocks));
@@ -72,8 +73,9 @@ export async function* scanPages({ router, type, name, resolve }, options) {
  * @param {Options} options
  */
 export function getMany({ router, type, name, resolve, bucket }, keys, options) {
-  const { r, pr, timeout, ...unknown } = optionsOf(options);
+  const { r, pr: given, sloppy, timeout, ...unknown } = optionsOf(options);
   refuse(unknown);
+  const pr = primariesOf(type, given, sloppy);
   if (typeof keys === "string") throw new TypeError("`keys` is a list of keys, not one key");
   const items = Array.from(listOf(keys, "keys"), nameBytes).map((key) => ({
     json: JSON.stringify(blobOf(key)),
@@ -91,8 +93,9 @@ export function getMany({ router, type, name, resolve, bucket }, keys, options) 
  * @param {Options} options
  */
 export function putMany({ router, type, name, bucket }, writes, options) {
-  const { w, pw, regions, timeout, ...unknown } = optionsOf(options);
+  const { w, pw: given, sloppy, regions, timeout, ...unknown } = optionsOf(options);
   refuse(unknown);
+  const pw = primariesOf(type, given, sloppy);
   const shared = { w, pw, regions, timeout };
   const items = Array.from(listOf(writes, "writes"), (write) => itemOf(bucket, write, shared, isStrictType(type)));
   const route = { path: "/v1/put-many", listName: "writes", query: { type, bucket: name, w, pw, regions }, timeout };
@@ -159,10 +162,10 @@ function refuseOlderNode(node, { status }) {
  * @returns {Item}
  */
 function itemOf(bucket, write, shared, isStrict) {
-  const { key: name, delete: isDelete, context, ifUnchanged, idempotencyKey: given, ...rest } = write;
+  const { key: name, delete: isDelete, context, ifUnchanged, idempotencyKey, ...rest } = write;
   if (isStrict) checkStrictContext(context);
-  const [key, idempotencyKey] = [nameBytes(name), given ?? (isStrict ? undefined : randomUUID().replaceAll("-", ""))];
-  const options = { context, ifUnchanged, idempotencyKey, ...shared };
+  const key = nameBytes(name);
+  const options = { context, ifUnchanged, ...shared };
   const condition = ifUnchanged ? "unchanged" : undefined;
   const fields = { key: blobOf(key), context, condition, idempotency_key: idempotencyKey };
   const item = { writtenKey: fields.key.base64, idempotencyKey, isStrict, failures: [] };
@@ -171,7 +174,8 @@ function itemOf(bucket, write, shared, isStrict) {
     // Without a context, an attempt that waits in a paused node would delete values that are written later.
     if (!context) throw new InvalidRequest("a delete needs the context of a read, or of an entry");
     const json = JSON.stringify({ ...fields, delete: true });
-    const sendAlone = () => bucket.delete(key, options).then(() => DELETED);
+    /** @type {Item["sendAlone"]} */
+    const sendAlone = (id) => bucket.delete(key, { ...options, idempotencyKey: id }).then(() => DELETED);
     return { ...item, json, interpret: () => DELETED, sendAlone };
   }
   const { value, ifAbsent, ttl, contentType, contentEncoding, metadata, ...unknown } = rest;
@@ -182,7 +186,9 @@ function itemOf(bucket, write, shared, isStrict) {
   // Keep the bytes for a single put, because the caller may have changed its object by then.
   const kept = isJson(value) ? Buffer.from(stored.value.base64, "base64") : value;
   const ofValue = { ifAbsent, ttl, contentType: stored.metadata["content-type"], contentEncoding, metadata };
-  return { ...item, json, interpret: writtenOf, sendAlone: () => bucket.put(key, kept, { ...options, ...ofValue }) };
+  /** @type {Item["sendAlone"]} */
+  const sendAlone = (id) => bucket.put(key, kept, { ...options, ...ofValue, idempotencyKey: id });
+  return { ...item, json, interpret: writtenOf, sendAlone };
 }
 
 /** @param {any} result */

@@ -62,6 +62,10 @@ export class QuorumNotMet extends Unavailable {
   name = "QuorumNotMet";
 }
 
+export class TooFewPrimaries extends QuorumNotMet {
+  name = "TooFewPrimaries";
+}
+
 export class UnexpectedAnswer extends Unavailable {
   name = "UnexpectedAnswer";
 }
@@ -85,6 +89,10 @@ export class OutcomeUnknown extends StarlingError {
 
 export class RequestForgotten extends OutcomeUnknown {
   name = "RequestForgotten";
+}
+
+export class ConcurrentWrite extends OutcomeUnknown {
+  name = "ConcurrentWrite";
 }
 
 export class RegionsNotMet extends OutcomeUnknown {

@@ -6,7 +6,8 @@
 import { isPlainType, isStrictType } from "./bucket-types.js";
 import { InvalidRequest, StarlingError, Unavailable } from "./errors.js";
 import { PROBE_KEY } from "./hedging.js";
-import { BULK_PATHS, FINAL_ERRORS, IDEMPOTENCY_KEY, errorOf, isMissedQuorum, mayBeApplied } from "./retry.js";
+import { BULK_PATHS, FINAL_ERRORS, IDEMPOTENCY_KEY } from "./retry.js";
+import { errorOf, hasTooFewPrimaries, isMissedQuorum, mayBeApplied } from "./retry.js";
 import { QUEUED } from "./slots.js";
 
 // All times are in milliseconds.
@@ -141,7 +142,7 @@ function partOf({ patience }, time) {
 function healthOf(failures) {
   if (failures.every(({ kind }) => kind === QUEUED.kind)) return "notAsked";
   if (failures.some(({ kind }) => FINAL_ERRORS.has(kind) || kind === "overloaded")) return "serving";
-  if (failures.some(isMissedQuorum)) return "missedQuorum";
+  if (failures.some(isMissedQuorum) || failures.some(hasTooFewPrimaries)) return "missedQuorum";
   if (failures.some(({ kind }) => OUTAGES.includes(kind))) return "lost";
   // An unfinished transfer may be due to an outage or to a large value, so only this request fails over.
   return failures.some(({ kind }) => kind === "slow") ? "slow" : "serving";

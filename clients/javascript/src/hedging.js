@@ -43,7 +43,7 @@ export function mayHedge({ method, path, query, headers, body }) {
  * @param {Running} first
  * @param {{ preferred: () => string[], start: (node: string) => Running,
  *   askForReceipt: () => Promise<Outcome>, mayBeApplied: (failure: Failure) => boolean }} hedges
- * @returns {Promise<Outcome & { hedge?: { node: string, failure?: Failure } }>}
+ * @returns {Promise<Outcome & { hedge?: { node: string, hasWon: boolean, failure?: Failure } }>}
  */
 export async function race(detector, kind, first, { preferred, start, askForReceipt, mayBeApplied }) {
   /** @type {Running | undefined} */
@@ -76,7 +76,7 @@ export async function race(detector, kind, first, { preferred, start, askForRece
         if ((await askForReceipt()).failure) ended = await hedged;
       }
     }
-    return { ...outcome, hedge: { node: second.node, failure: ended?.failure } };
+    return { ...outcome, hedge: { node: second.node, hasWon: winner === second, failure: ended?.failure } };
   } finally {
     for (const { watchdog } of [first, second]) if (watchdog.isWaiting) watchdog.cancel();
   }

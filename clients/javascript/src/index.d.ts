@@ -58,7 +58,7 @@ export class Client {
   /** Returns a bucket of locks, which need not be created first. The default name is `locks`. */
   locks(name?: string): Locks;
   /** The names of all buckets of one type that have keys. */
-  buckets(options?: { type?: BucketType }): Promise<string[] & Completeness>;
+  buckets(options?: { type?: BucketType } & PageOptions): Promise<string[] & Completeness>;
   /** Begins a transaction. Nothing is sent before {@link Transaction.commit}. */
   transaction(options?: TransactionOptions): Transaction;
   /** Reads 1 to 100 distinct keys at one instant. The results are in the order of the keys. */
@@ -79,7 +79,7 @@ export class Client {
 /**
  * A dated request id for one write. Save it before the write, so that you can repeat the write after a crash.
  *
- * Make the id just before the write. A strict key throws {@link RequestForgotten} for an id older than its receipts.
+ * Make the id just before the write. A key throws {@link RequestForgotten} for an id older than the ids it remembers.
  */
 export function newIdempotencyKey(): string;
 
@@ -156,6 +156,7 @@ export interface Bucket {
    * It begins again if another writer was faster, so `change` may be called several times. The expiry, the content
    * type and the metadata are kept unless they are given. The new value is stored without compression.
    * An object or an array is stored as JSON, and keeps only a content type of JSON.
+   * After {@link ConcurrentWrite}, the new value is stored beside that of another writer.
    */
   update(
     key: Key,
@@ -172,7 +173,7 @@ export interface Bucket {
    */
   ensureOverwriting(options?: { ttl?: number; timeout?: number }): Promise<void>;
   /** The keys in the order of their bytes, as strings if they are UTF-8. Each page has a deadline of its own. */
-  keys(options?: { prefix?: Parts; after?: Key; pageSize?: number }): Listing<Key>;
+  keys(options?: { prefix?: Parts; after?: Key; pageSize?: number } & PageOptions): Listing<Key>;
   /** The keys with their values, partition by partition. The next page is read ahead, with a deadline of its own. */
   scan(options?: ScanOptions): Listing<Scanned>;
   /**
@@ -215,6 +216,11 @@ export interface Indexed {
   indexes(options?: { timeout?: number }): Promise<Index[]>;
   /** Selects keys by an index, and sends nothing yet. A query needs the permissions `list` and `read`. */
   query(index: string, options?: QueryOptions): Query;
+}
+
+export interface PageOptions {
+  /** A page that may be incomplete sets `mayBeIncomplete`. Without this option, it throws {@link QuorumNotMet}. */
+  allowIncomplete?: boolean;
 }
 
 export interface Completeness {
@@ -294,8 +300,8 @@ export interface OrderedBucket extends Bucket, Indexed {
 /** Each key of a range is linearizable, but the range is not a snapshot. */
 export interface OrderedStrictBucket extends StrictBucket, Indexed, Pick<OrderedBucket, "range"> {}
 
-/** `timeout` is for each page. */
-export interface RangeOptions extends GetOptions {
+/** `timeout` is for each page. `sloppy` and `allowIncomplete` also apply to {@link Range.delete}. */
+export interface RangeOptions extends GetOptions, PageOptions {
   /** The lowest sort key, inclusive. It is the lower bound in a reverse range too. */
   from?: Parts;
   /** The upper bound of the sort keys, exclusive. */
@@ -308,7 +314,7 @@ export interface RangeOptions extends GetOptions {
   limit?: number;
   /** Continues after the entry that has this cursor. */
   cursor?: string | undefined;
-  /** Asks every member. The range then has every acknowledged key, or sets `mayBeIncomplete`. */
+  /** Asks every member. The range then has every acknowledged key, or throws {@link QuorumNotMet}. */
   complete?: boolean;
 }
 
@@ -328,13 +334,14 @@ export interface Range extends AsyncIterable<Scanned>, Completeness {
   /**
    * Deletes the values that the range finds. A range with a limit is refused.
    *
-   * Check `mayBeIncomplete` of the result: unreachable members may hold further keys.
+   * If unreachable members may hold further keys, the call deletes the keys that it reaches, and then fails. With
+   * `allowIncomplete`, it sets `mayBeIncomplete` of the result instead.
    *
    * After `OutcomeUnknown`, some keys may be deleted, and repeating the call continues.
    *
    * A write that the range has not seen survives, unless it has overwritten a found key in a last-write-wins bucket.
    */
-  delete(options?: Pick<WriteOptions, "w" | "pw">): Promise<Deleted>;
+  delete(options?: Pick<WriteOptions, "w" | "pw" | "sloppy"> & PageOptions): Promise<Deleted>;
 }
 
 /** `mayBeIncomplete` is enumerable only if it is true, so a complete result deep-equals `{ deleted, changed }`. */
@@ -369,7 +376,7 @@ export interface IndexBuild {
 export type Scalar = string | number | bigint | boolean | null;
 
 /** A bound matches only values of its own JSON type. `null` is a value, and `undefined` stands for no bound. */
-export interface QueryOptions {
+export interface QueryOptions extends PageOptions {
   /** The values of the leading fields. The bounds and the prefix apply to the next field. */
   equal?: readonly Scalar[];
   /** The lower bound, inclusive. It is the lower bound in a reverse query too. */
@@ -578,7 +585,7 @@ export interface Updated<V> {
   readonly ttlIgnored?: true;
 }
 
-export interface ScanOptions {
+export interface ScanOptions extends PageOptions {
   prefix?: Parts;
   /** Default: true. */
   values?: boolean;
@@ -655,7 +662,7 @@ export interface ScanBoundary {
   readonly type: "reset" | "scanned";
 }
 
-export type BulkWriteOptions = Pick<WriteOptions, "w" | "pw" | "regions" | "timeout">;
+export type BulkWriteOptions = Pick<WriteOptions, "w" | "pw" | "sloppy" | "regions" | "timeout">;
 
 export interface Put<V = Value> extends Omit<PutOptions, keyof BulkWriteOptions> {
   key: Key;
@@ -672,7 +679,10 @@ export interface Delete extends Omit<WriteOptions, keyof BulkWriteOptions> {
 
 export interface GetOptions {
   r?: Quorum;
+  /** How many primaries have to answer. Default: `r`. */
   pr?: Quorum;
+  /** Lets fallbacks count towards the quorum, so the read may miss an acknowledged write. It means `pr: 0`. */
+  sloppy?: boolean;
   /** The timeout in milliseconds. It overrides the client's timeout. */
   timeout?: number;
 }
@@ -685,10 +695,13 @@ export interface WriteOptions {
    */
   ifUnchanged?: boolean;
   w?: Quorum;
+  /** How many primaries have to store the write. Default: `w`. */
   pw?: Quorum;
+  /** Lets fallbacks count towards the quorums, so a later read may miss the write for a while. It means `pw: 0`. */
+  sloppy?: boolean;
   /** How many regions must have the write durably, including the region that takes it. Default: 1. */
   regions?: number;
-  /** Writes with the same one happen once. Default: random. */
+  /** Writes with the same one happen once. Default: a new dated id. */
   idempotencyKey?: string;
   /** The timeout in milliseconds. It overrides the client's timeout. */
   timeout?: number;
@@ -712,6 +725,8 @@ export interface PutOptions extends WriteOptions, ValueOptions {
 export interface UpdateOptions extends ValueOptions {
   r?: Quorum;
   w?: Quorum;
+  /** Lets fallbacks count towards the quorums of the read and of the write. */
+  sloppy?: boolean;
   /** How many regions must have the write durably, including the region that takes it. Default: 1. */
   regions?: number;
   /** The timeout in milliseconds, for all reads and writes of the update together. */
@@ -798,8 +813,10 @@ export class UnresolvedSiblings extends StarlingError {}
 export class NotJson extends StarlingError {}
 /** No node served the request before the deadline. Try again later. */
 export class Unavailable extends StarlingError {}
-/** Too few replicas answered a read. Try again when more nodes are up, or use a lower quorum. */
+/** Too few replicas answered a read, or a listing may be incomplete. Try again when more nodes are up. */
 export class QuorumNotMet extends Unavailable {}
+/** Too few primaries of the key are up, so nothing was stored. Try again later, or write with `sloppy`. */
+export class TooFewPrimaries extends QuorumNotMet {}
 /** A proxy has altered the answer to a read, or the URL is not that of a node. Fix the proxy or the URL. */
 export class UnexpectedAnswer extends Unavailable {}
 /** Transactions have blocked a key until the deadline. Try again later. */
@@ -811,8 +828,14 @@ export class OutcomeUnknown extends StarlingError {
   constructor(message: string, idempotencyKey: string);
   readonly idempotencyKey: string;
 }
-/** A strict key no longer knows whether it has applied this write. Read the key, because no retry can tell. */
+/** The key no longer knows whether it has applied this write. Read the key, because no retry can tell. */
 export class RequestForgotten extends OutcomeUnknown {}
+/**
+ * A conditional write is stored, but a concurrent write may have won. Read the key, and resolve its siblings.
+ *
+ * This is not a {@link ConditionNotMet}, because repeating an `update` could apply its change twice.
+ */
+export class ConcurrentWrite extends OutcomeUnknown {}
 /**
  * The write is durable in its own region, but too few other regions have confirmed it.
  *

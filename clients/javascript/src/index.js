@@ -5,7 +5,8 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { nameBytes, optionsOf, refuse, secondsOf, valueHeaders, writeHeaders } from "./arguments.js";
+import { nameBytes, optionsOf, primariesOf, refuse, secondsOf } from "./arguments.js";
+import { valueHeaders, writeHeaders, writeQuorums } from "./arguments.js";
 import { BUCKET_TYPES, isOrderedType, isStrictType } from "./bucket-types.js";
 import { getMany, putMany, scanPages } from "./bulk.js";
 import { ConditionNotMet, InvalidRequest } from "./errors.js";
@@ -16,6 +17,7 @@ import { listingOf } from "./listing.js";
 import { Locks } from "./locks.js";
 import { bytesOf, valueBytes } from "./objects.js";
 import { bucketsOf, contextOf, expectStatus, fetchedOf, pageOf, wasDeleted, writtenOf } from "./objects.js";
+import { sendPage } from "./paging.js";
 import { prefixOf } from "./parts.js";
 import { Query } from "./query.js";
 import { Range } from "./range.js";
@@ -91,12 +93,15 @@ export class Client {
   }
 
   async buckets(options = {}) {
-    const { type = "default", ...unknown } = optionsOf(options);
+    const { type = "default", allowIncomplete, ...unknown } = optionsOf(options);
     refuse(unknown);
     if (!BUCKET_TYPES.includes(type)) throw new InvalidRequest(`a bucket type is one of ${BUCKET_TYPES.join(", ")}`);
     const path = type === "default" ? "/buckets" : `/types/${type}/buckets`;
-    const request = { method: "GET", path, query: { buckets: "true" } };
-    return this.#router.send(request, this.#router.deadline(), bucketsOf);
+    const deadline = this.#router.deadline();
+    return sendPage(allowIncomplete, (parameters) => {
+      const request = { method: "GET", path, query: { buckets: "true", ...parameters } };
+      return this.#router.send(request, deadline, bucketsOf);
+    });
   }
 
   transaction(options = {}) {
@@ -132,31 +137,33 @@ class Bucket {
   }
 
   async get(key, options = {}) {
-    const { stale, r = stale ? "one" : undefined, pr, timeout, ...unknown } = optionsOf(options);
+    const { stale, r = stale ? "one" : undefined, pr, sloppy, timeout, ...unknown } = optionsOf(options);
     refuse(unknown);
-    return this.#read(key, { r, pr }, this.#router.deadline(timeout));
+    return this.#read(key, { r, pr: primariesOf(this.#type, pr, sloppy) }, this.#router.deadline(timeout));
   }
 
   async put(key, value, options = {}) {
     const { context, ifAbsent, ifUnchanged, idempotencyKey, ...rest } = optionsOf(options);
-    const { contentType, contentEncoding, metadata, ttl, w, pw, regions, timeout, ...unknown } = rest;
+    const { contentType, contentEncoding, metadata, ttl, w, pw, sloppy, regions, timeout, ...unknown } = rest;
     refuse(unknown);
     const headers = {
       ...writeHeaders({ context, ifUnchanged, idempotencyKey }, this.#isStrict),
       ...valueHeaders(value, { contentType, contentEncoding, metadata }),
       "if-none-match": ifAbsent ? "*" : undefined,
     };
-    const request = this.#request("PUT", key, { w, pw, regions, ttl: secondsOf(ttl) }, headers, valueBytes(value));
+    const query = { ...writeQuorums(this.#type, { w, pw, sloppy }), regions, ttl: secondsOf(ttl) };
+    const request = this.#request("PUT", key, query, headers, valueBytes(value));
     return this.#router.send(request, this.#router.deadline(timeout), writtenOf);
   }
 
   async update(key, change, options = {}) {
-    const { ttl = "keep", contentType, metadata, r, w, regions, timeout, ...unknown } = optionsOf(options);
+    const { ttl = "keep", contentType, metadata, r, w, sloppy, regions, timeout, ...unknown } = optionsOf(options);
     refuse(unknown);
+    const query = { r, ...writeQuorums(this.#type, { w, sloppy }), regions, ttl: secondsOf(ttl) };
     const deadline = this.#router.deadline(timeout);
     for (let conflicts = 1; ; conflicts++) {
       const began = performance.now();
-      const read = await this.#read(key, { r }, deadline);
+      const read = await this.#read(key, { r, pr: query.pr }, deadline);
       if (read.siblings.some((sibling) => sibling.contentEncoding)) {
         throw new InvalidRequest("the client cannot decompress this value: use get and put instead of update");
       }
@@ -171,7 +178,7 @@ class Bucket {
         // Otherwise a value that expires meanwhile would be written again, without its expiry.
         "if-match": read.siblings.length > 0 ? "*" : undefined,
       };
-      const request = this.#request("PUT", key, { r, w, regions, ttl: secondsOf(ttl) }, headers, valueBytes(value));
+      const request = this.#request("PUT", key, query, headers, valueBytes(value));
       try {
         return await this.#router.send(request, deadline, writtenOf);
       } catch (error) {
@@ -194,19 +201,21 @@ class Bucket {
   }
 
   async delete(key, options = {}) {
-    const { context: given, ifUnchanged, idempotencyKey, w, pw, regions, timeout, ...unknown } = optionsOf(options);
+    const { context: given, ifUnchanged, idempotencyKey, ...rest } = optionsOf(options);
+    const { w, pw, sloppy, regions, timeout, ...unknown } = rest;
     refuse(unknown);
+    const quorums = writeQuorums(this.#type, { w, pw, sloppy });
     let context = given;
     const deadline = this.#router.deadline(timeout);
     if (!context && !ifUnchanged && !this.#isStrict) {
       // Without a context, an attempt that waits in a paused node would delete values that are written later.
       // The condition leaves out the value. HEAD would also leave out the text of an error.
-      const read = this.#request("GET", key, {}, { "if-none-match": "*" });
+      const read = this.#request("GET", key, { pr: quorums.pr }, { "if-none-match": "*" });
       context = await this.#router.send(read, deadline, (response) => contextOf(response, [200, 300, 304, 404]));
       if (!context) return false;
     }
     const headers = writeHeaders({ context, ifUnchanged, idempotencyKey }, this.#isStrict);
-    const request = this.#request("DELETE", key, { w, pw, regions }, headers);
+    const request = this.#request("DELETE", key, { ...quorums, regions }, headers);
     return this.#router.send(request, deadline, wasDeleted);
   }
 
@@ -233,7 +242,7 @@ class Bucket {
   }
 
   async *#keyPages(options) {
-    const { prefix = "", after: given, pageSize, ...unknown } = optionsOf(options);
+    const { prefix = "", after: given, pageSize, allowIncomplete, ...unknown } = optionsOf(options);
     refuse(unknown);
     const { sent, matches } = prefixOf(prefix);
     let after = given;
@@ -241,8 +250,11 @@ class Bucket {
     do {
       const start = after ? nameBytes(after) : undefined;
       const query = { type: this.#type, bucket: this.#name, prefix: sent, after: start, limit: pageSize };
-      const request = { method: "GET", path: "/v1/keys", query };
-      const page = await this.#router.send(request, this.#router.deadline(), (response) => pageOf(response, start));
+      const deadline = this.#router.deadline();
+      const page = await sendPage(allowIncomplete, (parameters) => {
+        const request = { method: "GET", path: "/v1/keys", query: { ...query, ...parameters } };
+        return this.#router.send(request, deadline, (response) => pageOf(response, start));
+      });
       yield { ...page, items: page.items.filter(matches) };
       after = page.next;
     } while (after);
@@ -299,7 +311,8 @@ class Bucket {
   #request(method, key, query, headers, body) {
     // fetch would remove the keys `.` and `..` from a path.
     const named = { type: this.#type, bucket: this.#name, key: nameBytes(key) };
-    return { method, path: "/v1/object", query: { ...named, ...query }, headers, body };
+    const isStrict = this.#isStrict && method !== "GET";
+    return { method, path: "/v1/object", query: { ...named, ...query }, headers, body, isStrict };
   }
 }
 

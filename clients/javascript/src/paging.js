@@ -1,4 +1,4 @@
-// The rules for pages and limits that scans, ranges and queries share.
+// The rules for pages and limits that listings, scans, ranges and queries share.
 
 import { Misunderstood } from "./check.js";
 import { Denied, InvalidRequest } from "./errors.js";
@@ -7,6 +7,22 @@ import { Denied, InvalidRequest } from "./errors.js";
  * @typedef {import("./bulk.js").Options} Options
  * @typedef {{ values?: boolean, contexts?: boolean, count?: boolean }} Contents
  */
+
+/**
+ * Sends the request for one page. `send` gets the parameters to add to that request.
+ * @template Page
+ * @param {boolean | undefined} allowIncomplete
+ * @param {(parameters: Options) => Promise<Page>} send
+ */
+export async function sendPage(allowIncomplete, send) {
+  try {
+    if (allowIncomplete) return await send({ allow_incomplete: "true" });
+  } catch (error) {
+    // A node before 0.2.0 refuses the parameter, and needs none. Any other invalid request is refused again below.
+    if (!(error instanceof InvalidRequest)) throw error;
+  }
+  return send({});
+}
 
 /**
  * @param {number | undefined} limit

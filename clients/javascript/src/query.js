@@ -6,7 +6,7 @@ import { InvalidRequest } from "./errors.js";
 import { FEATURE, checkIndexName } from "./indexes.js";
 import { listingOf, withoutLength } from "./listing.js";
 import { jsonOf } from "./objects.js";
-import { checkLimit, checkPage, flagOf, readPages } from "./paging.js";
+import { checkLimit, checkPage, flagOf, readPages, sendPage } from "./paging.js";
 import { checkedText, quoteTermNumbers, scalarJson, termOf } from "./terms.js";
 
 /**
@@ -19,6 +19,7 @@ export class Query {
   #target;
   #query;
   #timeout;
+  #allowIncomplete;
   #latestUse = { mayBeIncomplete: false };
 
   /**
@@ -31,13 +32,14 @@ export class Query {
     if (Object.prototype.toString.call(options) !== "[object Object]") {
       throw new TypeError("the values of a query are an option: call query(index, { equal: [value] })");
     }
-    const { reverse, limit, cursor, timeout, ...conditions } = options;
+    const { reverse, limit, cursor, timeout, allowIncomplete, ...conditions } = options;
     checkIndexName(index);
     checkLimit(limit, "query");
     const selection = { index, ...conditionsOf(conditions), reverse: flagOf(reverse) };
     this.#target = target;
     this.#query = { type: target.type, bucket: target.name, ...selection, limit, cursor };
     this.#timeout = timeout;
+    this.#allowIncomplete = allowIncomplete;
     withoutLength(this);
   }
 
@@ -88,9 +90,12 @@ export class Query {
    */
   #page(query) {
     const { router, resolve } = this.#target;
-    const request = { method: "GET", path: "/v1/query", query, headers: {}, body: undefined, feature: FEATURE };
+    const request = { method: "GET", path: "/v1/query", headers: {}, body: undefined, feature: FEATURE };
     const interpret = (/** @type {Verified} */ response) => pageOf(response, query.cursor, resolve);
-    return router.send(request, router.deadline(this.#timeout), interpret);
+    const deadline = router.deadline(this.#timeout);
+    return sendPage(this.#allowIncomplete, (parameters) =>
+      router.send({ ...request, query: { ...query, ...parameters } }, deadline, interpret),
+    );
   }
 }
 

@@ -1,12 +1,12 @@
 // Reads, counts and deletes neighbouring keys of one group.
 
-import { optionsOf, refuse } from "./arguments.js";
+import { optionsOf, primariesOf, refuse } from "./arguments.js";
 import { isStrictType } from "./bucket-types.js";
 import { deleteMany, entriesOf } from "./bulk.js";
-import { ConditionNotMet, InvalidRequest, OutcomeUnknown, StarlingError } from "./errors.js";
+import { ConditionNotMet, InvalidRequest, OutcomeUnknown, QuorumNotMet, StarlingError } from "./errors.js";
 import { listingOf, withCompleteness, withoutLength } from "./listing.js";
 import { jsonOf } from "./objects.js";
-import { checkLimit, checkPage, flagOf, readPages } from "./paging.js";
+import { checkLimit, checkPage, flagOf, readPages, sendPage } from "./paging.js";
 import { boundsOf, checkIntegerBound, groupBytes, isWholeKey } from "./parts.js";
 
 /**
@@ -20,6 +20,7 @@ export class Range {
   #query;
   #timeout;
   #isComplete;
+  #allowIncomplete;
   #latestUse = { mayBeIncomplete: false };
   /** A whole key often lies beyond all sort keys, so a delete would take the whole group. */
   #hasWholeKeyAsBound;
@@ -31,8 +32,10 @@ export class Range {
    * @param {Options} options
    */
   constructor(target, group, options) {
-    const { from, to, prefix, reverse, limit, cursor, r, pr, timeout, complete, ...unknown } = optionsOf(options);
+    const { from, to, prefix, reverse, limit, cursor, ...rest } = optionsOf(options);
+    const { r, pr: given, sloppy, timeout, complete, allowIncomplete, ...unknown } = rest;
     refuse(unknown);
+    const pr = primariesOf(target.type, given, sloppy);
     checkLimit(limit, "range");
     const selection = { group: groupBytes(group), ...boundsOf({ from, to, prefix }), reverse: flagOf(reverse) };
     this.#hasWholeKeyAsBound = [from, to].some((bound) => isWholeKey(bound, selection.group));
@@ -41,6 +44,7 @@ export class Range {
     this.#query = { type: target.type, bucket: target.name, ...selection, limit, cursor, r, pr };
     this.#timeout = timeout;
     this.#isComplete = Boolean(complete);
+    this.#allowIncomplete = Boolean(allowIncomplete);
     withoutLength(this);
   }
 
@@ -74,8 +78,12 @@ export class Range {
    * @param {Options} options
    */
   async delete(options = {}) {
-    const { w, pw, ...unknown } = optionsOf(options);
+    const { w, pw: given, sloppy, allowIncomplete, ...unknown } = optionsOf(options);
     refuse(unknown);
+    const { type } = this.#target;
+    const isSloppyRange = this.#query.pr === 0 && given === undefined && !isStrictType(type);
+    const pw = primariesOf(type, given, sloppy || isSloppyRange);
+    const pr = this.#query.pr ?? (pw === 0 ? 0 : undefined);
     if (this.#query.limit !== undefined) {
       const message = "a range with a limit cannot be deleted, because a retry would delete further keys: use bounds";
       throw new InvalidRequest(message);
@@ -85,7 +93,20 @@ export class Range {
       throw new InvalidRequest(`the bounds of a delete must not begin with the group: ${advice}`);
     }
     const counts = { deleted: 0, changed: 0 };
-    const pages = this.#list({ contexts: true }, (page) => [page], { isComplete: true });
+    const isAllowed = Boolean(allowIncomplete) || this.#allowIncomplete;
+    /** @type {QuorumNotMet | undefined} */
+    let refusal;
+    const readPage = async (/** @type {Options} */ query) => {
+      try {
+        if (!isAllowed && !refusal) return await this.#completePage({ ...query, pr }, false);
+      } catch (error) {
+        if (!(error instanceof QuorumNotMet)) throw error;
+        // Delete the keys that can be reached before reporting that others may be left.
+        refusal = error;
+      }
+      return this.#completePage({ ...query, pr }, true);
+    };
+    const pages = this.#list({ contexts: true }, (page) => [page], readPage);
     let mayHaveDeleted = false;
     try {
       for await (const { entries } of pages) {
@@ -97,6 +118,7 @@ export class Range {
           else counts.deleted++;
         }
       }
+      if (refusal && pages.mayBeIncomplete) throw refusal;
     } catch (error) {
       throw mayHaveDeleted && error instanceof StarlingError ? partlyDeleted(error) : error;
     }
@@ -108,11 +130,11 @@ export class Range {
    * @template T
    * @param {import("./paging.js").Contents} contents
    * @param {(page: Page) => T[]} itemsOf
+   * @param {(query: Options) => Promise<Page>} readPage
    */
-  #list(contents, itemsOf, { isComplete = this.#isComplete } = {}) {
+  #list(contents, itemsOf, readPage = (query) => this.#readPage(query)) {
     const pages = readPages(this.#query, contents, async (query) => {
-      const deadline = this.#target.router.deadline(this.#timeout);
-      const page = await (isComplete ? this.#completePage(query, deadline) : this.#page(query, deadline));
+      const page = await readPage(query);
       checkIntegerBound(this.#firstPartOfFrom, page.entries);
       return { ...page, items: itemsOf(page) };
     });
@@ -121,32 +143,42 @@ export class Range {
     return listing;
   }
 
+  /** @param {Options} query */
+  #readPage(query) {
+    if (this.#isComplete) return this.#completePage(query, this.#allowIncomplete);
+    return this.#page(query, this.#target.router.deadline(this.#timeout), this.#allowIncomplete);
+  }
+
   /**
    * @param {Options} query
-   * @param {import("./failover.js").Deadline} deadline
+   * @param {boolean} allowIncomplete
    */
-  async #completePage(query, deadline) {
+  async #completePage(query, allowIncomplete) {
+    const deadline = this.#target.router.deadline(this.#timeout);
     try {
-      return await this.#page({ ...query, complete: "true" }, deadline);
+      return await this.#page({ ...query, complete: "true" }, deadline, allowIncomplete);
     } catch (error) {
       // A node of 0.1.4 refuses the parameter. Any other invalid request is refused again below.
       if (!(error instanceof InvalidRequest)) throw error;
     }
     // A linearizable read of strict keys is complete without the parameter.
     const isLinearizable = isStrictType(query.type) && !["1", "one"].includes(String(query.r));
-    return { ...(await this.#page(query, deadline)), mayBeIncomplete: !isLinearizable };
+    return { ...(await this.#page(query, deadline, allowIncomplete)), mayBeIncomplete: !isLinearizable };
   }
 
   /**
    * @param {Options} query
    * @param {import("./failover.js").Deadline} deadline
+   * @param {boolean} allowIncomplete
    * @returns {Promise<Page>}
    */
-  #page(query, deadline) {
+  #page(query, deadline, allowIncomplete) {
     const { router, resolve } = this.#target;
-    const request = { method: "GET", path: "/v1/range", query, headers: {}, body: undefined, feature: "ranges" };
+    const request = { method: "GET", path: "/v1/range", headers: {}, body: undefined, feature: "ranges" };
     const interpret = (/** @type {Verified} */ response) => pageOf(response, query.cursor, resolve);
-    return router.send(request, deadline, interpret);
+    return sendPage(allowIncomplete, (parameters) =>
+      router.send({ ...request, query: { ...query, ...parameters } }, deadline, interpret),
+    );
   }
 }
 

@@ -4,7 +4,11 @@
 // - A paused process keeps its connections open and says nothing, so an attempt ends after the patience without
 //   progress. The patience doubles with each silent node, so that a slow cluster is not flooded with repetitions.
 // - A get or an unconditional write is hedged long before that, and a silent node is tried last. See silence.js.
-// - After a missed quorum another node most likely asks the same replicas. So few are tried, each after a pause.
+// - After a missed quorum another node most likely asks the same replicas. So there is a pause before each retry, and
+//   only enough retries to get past the nodes of a zone that is cut off.
+// - A node that sees too few primaries may be the one that is cut off, so each other node is tried once.
+// - Each write has a dated id, and is marked as a retry once an attempt may have been applied. A key refuses a marked
+//   attempt if it can no longer tell whether it has applied that id.
 // - Retries after overload draw on a budget that requests pay into, so they cannot keep an overloaded cluster down.
 // - A refused login or right ends the request, unless the token or password was renewed meanwhile. A refused
 //   certificate may be one node's fault, so each is tried once.
@@ -20,10 +24,10 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { VERDICTS, attempt } from "./attempt.js";
-import { ConditionNotMet, CursorExpired, Denied, InvalidRequest, OutcomeUnknown } from "./errors.js";
+import { ConcurrentWrite, ConditionNotMet, CursorExpired, Denied, InvalidRequest, OutcomeUnknown } from "./errors.js";
 import { IncrementNotReplicated, IncrementUnknown, QuorumNotMet, Unavailable, UnexpectedAnswer } from "./errors.js";
 import { IndexBuilding, IndexExists, KeyBusy, NameInUse, NoSuchIndex } from "./errors.js";
-import { LockHeld, LockLost, OutOfBounds, RegionsNotMet, RequestForgotten } from "./errors.js";
+import { LockHeld, LockLost, OutOfBounds, RegionsNotMet, RequestForgotten, TooFewPrimaries } from "./errors.js";
 import { mayHedge, probe, race } from "./hedging.js";
 import { bytesOf } from "./objects.js";
 import { SilenceDetector } from "./silence.js";
@@ -31,7 +35,7 @@ import { QUEUED, Slots, uncountedSlot } from "./slots.js";
 import { Watchdog } from "./watchdog.js";
 
 export const IDEMPOTENCY_KEY = "idempotency-key";
-/** Each strict write has this header. It is true until an attempt can have reached a node. */
+/** Each write has it. It is true until an attempt can have been applied, or a strict write has reached a node. */
 export const FIRST_ATTEMPT = "x-starling-first-attempt";
 /** Tells the node that another attempt with the same idempotency key may still be under way. */
 const RETRY_HEADER = ["x-starling-retry", "true"];
@@ -45,7 +49,8 @@ const MAX_PAUSE = 1000;
 const MAX_TIMEOUT = 86_400_000;
 /** How long a failed node is tried last. */
 const PENALTY = 5000;
-const MAX_MISSED_QUORUMS = 3;
+/** A request without a quorum gets at least this many attempts, because one address may be a load balancer. */
+const MIN_QUORUM_ATTEMPTS = 3;
 /** The retry budget: its start, what each request pays in, and its limit. */
 const RESERVE_OF_RETRIES = 20;
 const RETRIES_PER_REQUEST = 0.2;
@@ -81,18 +86,23 @@ export const FINAL_ERRORS = new Map([
   ["misunderstood", UnexpectedAnswer],
   ["regions_not_met", RegionsNotMet],
   ["request_forgotten", RequestForgotten],
+  ["concurrent_write", ConcurrentWrite],
 ]);
 const UNSENT = ["unreachable", "untrusted", "queued"];
-const TRY_ELSEWHERE = ["unavailable", "overloaded", "quorum_not_met", "bucket_filling"];
+const TRY_ELSEWHERE = ["unavailable", "overloaded", "quorum_not_met", "too_few_primaries", "bucket_filling"];
 const NOT_APPLIED = [...REFUSALS.map(([kind]) => kind), ...UNSENT, ...TRY_ELSEWHERE];
 /** A confirmation may overtake its increment, so it is repeated like a request that has missed its quorum. */
 const MISSED_QUORUMS = ["quorum_not_met", "outcome_unknown", "increment_unknown", "unconfirmed"];
 const NODE_FAILURES = [
   "unreachable", "untrusted", "silent", "disconnected", "misunderstood", "unavailable", "overloaded",
+  "too_few_primaries",
 ];
 
 export const mayBeApplied = ({ kind, isUnsent = false }) => !isUnsent && !NOT_APPLIED.includes(kind);
 export const isMissedQuorum = ({ kind }) => MISSED_QUORUMS.includes(kind);
+export const hasTooFewPrimaries = ({ kind }) => kind === "too_few_primaries";
+/** If a key cannot judge a hedge, the outcome of the write is that of the first attempt. */
+const mayHedgeBeApplied = (failure) => mayBeApplied(failure) && failure.kind !== "request_forgotten";
 
 /** The nodes of a client, and which of them have failed recently. */
 export class Router {
@@ -137,20 +147,18 @@ export class Router {
     if (query.regions > 1) request.waitsForRegions = true;
     request.waitsForMembers = Boolean(poll || query.complete);
     const [failures, pauses] = [[], backOff()];
-    const isStrict = headers?.[FIRST_ATTEMPT] !== undefined;
+    const { isStrict } = traits;
     const [idempotencyKey, isTransaction] = [headers?.[IDEMPOTENCY_KEY], path === "/v1/transact"];
     const write = { idempotencyKey, hasIncrement: traits.hasIncrement, isStrict, isTransaction };
     let authorization = await this.#security.authorization(deadline);
     this.#retries = Math.min(this.#retries + RETRIES_PER_REQUEST, MAX_RETRIES);
     this.#probe(query.bucket, authorization);
     const isHedged = this.#nodes.length > 1 && mayHedge({ method, path, query, headers, body });
-    const isBulkWrite = path === "/v1/put-many";
-    request.isWrite = isBulkWrite || write.idempotencyKey !== undefined;
+    request.isWrite = write.idempotencyKey !== undefined;
     const record = (node, failure) => {
       onFailure?.(node, failure);
       failures.push({ node, ...failure });
-      // The refusal of a bulk request may concern only some of its writes.
-      request.isRetry ||= isBulkWrite ? !UNSENT.includes(failure.kind) : mayBeApplied(failure);
+      request.isRetry ||= mayBeApplied(failure);
     };
     for (let { patience } = deadline, mayRenew = true; deadline.left() > 0; ) {
       const wait = poll?.node ? poll.wait : 0;
@@ -165,13 +173,14 @@ export class Router {
       if (traits.hasIncrement && failures.some(mayBeApplied)) request.query = `${encodeQuery(query)}&confirm=true`;
       const start = (slot, more) => this.#start(slot, { ...request, wait, ...more }, authorization, patience, deadline);
       const { result, failure, hedge } = await (isHedged ? this.#race(slot, request, start) : start(slot).outcome);
-      if (hedge?.failure && mayBeApplied(hedge.failure)) record(hedge.node, { ...hedge.failure, isHedge: true });
+      if (hedge?.failure && mayHedgeBeApplied(hedge.failure)) record(hedge.node, { ...hedge.failure, isHedge: true });
       const isRepeated = failures.some(mayBeApplied) || (hedge !== undefined && !hedge.failure);
       if (poll) poll.node = failure ? undefined : slot.node;
-      if (!failure) return method === "DELETE" && !isStrict ? result || request.mayHaveDeleted || isRepeated : result;
-      if (isStrict && !UNSENT.includes(failure.kind)) {
-        request.headers = encoded.map(([name, value]) => [name, name === FIRST_ATTEMPT ? "false" : value]);
+      if (!failure) {
+        this.#avoidCutOff(failures, hedge?.hasWon ? hedge.node : slot.node);
+        return method === "DELETE" && !isStrict ? result || request.mayHaveDeleted || isRepeated : result;
       }
+      if (isStrict && !UNSENT.includes(failure.kind)) request.headers = asLaterAttempt(encoded);
       if (wait > 0) deadline = this.deadline();
       if (failure.status === 401 && mayRenew) {
         const refused = authorization;
@@ -196,6 +205,13 @@ export class Router {
     return true;
   }
 
+  /** A node is probably cut off if it has missed a quorum that another node has met. */
+  #avoidCutOff(failures, servedBy) {
+    for (const { node } of failures.filter(isMissedQuorum)) {
+      if (node !== servedBy) this.#avoidedUntil.set(node, performance.now() + PENALTY);
+    }
+  }
+
   #probe(bucket, authorization) {
     if (!bucket || this.#nodes.length === 1) return;
     for (const node of this.#detector.takeDueProbes()) {
@@ -213,7 +229,7 @@ export class Router {
     };
     const hedges = {
       preferred,
-      mayBeApplied,
+      mayBeApplied: mayHedgeBeApplied,
       start: (node) => start(uncountedSlot(node), { isRetry: true }),
       askForReceipt: () => this.#askForReceipt(slot.node, request, answer, start),
     };
@@ -230,7 +246,7 @@ export class Router {
       const { failure } = await followUp({ isRetry: true });
       request.mayHaveDeleted = !failure || mayBeApplied(failure);
     }
-    return followUp({ query: `${request.query}&receipt_only=true` });
+    return followUp({ query: `${request.query}&receipt_only=true`, isRetry: true });
   }
 
   #start(slot, { path, query, poll, wait, waitsForRegions, ...rest }, authorization, patience, deadline) {
@@ -246,7 +262,7 @@ export class Router {
     const timeLimit = poll ? `wait=${Math.round(wait)}` : `timeout=${Math.ceil(nodeTime * 0.9)}`;
     const url = `${slot.node}${path}?${query}&${timeLimit}`;
     if (authorization) request.headers = [...request.headers, ["authorization", authorization]];
-    if (isWrite && isRetry) request.headers = [...request.headers, RETRY_HEADER];
+    if (isWrite && isRetry) request.headers = [...asLaterAttempt(request.headers), RETRY_HEADER];
     return { node: slot.node, watchdog, outcome: this.#attempt(slot, url, request, watchdog, poll) };
   }
 
@@ -326,6 +342,10 @@ function encodeHeaders(headers) {
   });
 }
 
+function asLaterAttempt(headers) {
+  return headers.map(([name, value]) => [name, name === FIRST_ATTEMPT ? "false" : value]);
+}
+
 /** URLSearchParams cannot encode bytes that are not UTF-8. */
 function encodeQuery(query) {
   const escape = (character) => `%${character.charCodeAt(0).toString(16).padStart(2, "0")}`;
@@ -343,10 +363,15 @@ function definedEntries(object) {
 /** The time until the next attempt. Infinity if there is none. */
 function pauseAfter(failures, nodes, pauses) {
   const last = failures.at(-1);
-  if (FINAL_ERRORS.has(last.kind) || failures.filter(isMissedQuorum).length >= MAX_MISSED_QUORUMS) return Infinity;
+  // A zone that is cut off can have half of the nodes, rounded up.
+  const maxMissedQuorums = Math.max(MIN_QUORUM_ATTEMPTS, Math.ceil(nodes / 2) + 1);
+  if (FINAL_ERRORS.has(last.kind) || failures.filter(isMissedQuorum).length >= maxMissedQuorums) return Infinity;
   if (failures.length % nodes > 0) return isMissedQuorum(last) ? pauses.next().value : 0;
   const round = failures.slice(-nodes);
   if (round.every(({ kind }) => ["internal", "untrusted", "bucket_filling"].includes(kind))) return Infinity;
+  const answers = round.filter(({ kind }) => kind !== "unreachable");
+  const isRefusedByAll = answers.length > 0 && answers.every(hasTooFewPrimaries);
+  if (isRefusedByAll && failures.length >= MIN_QUORUM_ATTEMPTS) return Infinity;
   const asked = round.map(({ retryAfter }) => retryAfter).filter(Boolean);
   // Never earlier than an overloaded node has asked for, and not all clients at once.
   return Math.max(pauses.next().value, asked.length > 0 ? Math.min(...asked) * (1 + Math.random()) : 0);
@@ -373,6 +398,10 @@ export function errorOf(failures, write) {
     const message = `outcome unknown: the write may have been applied. Read the key.${lines}`;
     return new RequestForgotten(message, idempotencyKey);
   }
+  if (last?.kind === "concurrent_write") {
+    const message = "the write is stored, but a concurrent write may have won. Read the key, and resolve its siblings.";
+    return new ConcurrentWrite(message + lines, idempotencyKey);
+  }
   if (last?.kind === "regions_not_met") {
     const message = `the write is durable in its own region, but not yet in enough others.${lines}`;
     return new RegionsNotMet(message, idempotencyKey);
@@ -389,6 +418,10 @@ export function errorOf(failures, write) {
   if (FINAL_ERRORS.has(last.kind)) return Object.assign(new (FINAL_ERRORS.get(last.kind))(last.reason), last.details);
   if (failures.every(({ kind }) => kind === "untrusted")) {
     return new Denied(`TLS failed with every node. Nothing was done.${lines}`);
+  }
+  if (failures.some(hasTooFewPrimaries)) {
+    const advice = "try again when more nodes are up, or write with { sloppy: true }";
+    return new TooFewPrimaries(`too few primaries are up. Nothing was done: ${advice}.${lines}`);
   }
   if (failures.some(isMissedQuorum)) {
     return new QuorumNotMet(`quorum not met. Nothing was done: try again when more nodes are up.${lines}`);

@@ -2,7 +2,7 @@
 
 import { inspect } from "node:util";
 
-import { nameBytes, optionsOf, refuse, secondsOf, strictIdentity } from "./arguments.js";
+import { identityHeaders, nameBytes, optionsOf, refuse, secondsOf } from "./arguments.js";
 import { Misunderstood } from "./check.js";
 import { LockHeld, OutOfBounds } from "./errors.js";
 import { expectStatus } from "./objects.js";
@@ -50,9 +50,10 @@ export async function operate({ router, type, name }, path, key, parameters, opt
     path: `/v1/${path}`,
     // The path implies the other types, and older nodes refuse the parameter.
     query: { type: type === "ordered-strict" ? type : undefined, bucket: name, key: nameBytes(key), ...parameters },
-    headers: strictIdentity(idempotencyKey),
+    headers: identityHeaders(idempotencyKey),
     body: undefined,
     feature: "strict buckets",
+    isStrict: true,
   };
   const interpret = (/** @type {Verified} */ answer) => ({ digits: digitsOf(answer, field), headers: answer.headers });
   try {

@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { checkStrictContext, listOf, nameBytes, optionsOf, refuse, secondsOf, strictIdentity } from "./arguments.js";
+import { checkStrictContext, identityHeaders, listOf, nameBytes, optionsOf, refuse, secondsOf } from "./arguments.js";
 import { blobOf, valueFields } from "./bulk.js";
 import { Misunderstood } from "./check.js";
 import { ConditionNotMet, InvalidRequest, StarlingError } from "./errors.js";
@@ -170,7 +170,8 @@ async function commit(router, actions, deadline, { name, idempotencyKey }) {
   if (actions.size === 0) return { repeated: false };
   const list = Array.from(actions, ([address, fields]) => `{${address},${membersOf(fields)}}`);
   const json = `{${[...membersOf({ name: name ?? undefined }), `"actions":[${list}]`]}}`;
-  return router.send(requestOf("/v1/transact", json, strictIdentity(idempotencyKey)), deadline, committedOf);
+  const request = { ...requestOf("/v1/transact", json, identityHeaders(idempotencyKey)), isStrict: true };
+  return router.send(request, deadline, committedOf);
 }
 
 /** @param {Verified} response */

@@ -1,7 +1,7 @@
 // Buckets of counters, sets and maps. Scans and the feed show each of their keys as one JSON value. retry.js has
 // the rule for retrying an increment.
 
-import { nameBytes, optionsOf, refuse, secondsOf, writeHeaders } from "./arguments.js";
+import { nameBytes, optionsOf, primariesOf, refuse, secondsOf, writeHeaders, writeQuorums } from "./arguments.js";
 import { InvalidRequest } from "./errors.js";
 import { withCompleteness, withoutLength } from "./listing.js";
 import { bytesOf, wasDeleted } from "./objects.js";
@@ -39,11 +39,12 @@ class TypedBucket {
    * @param {Options} options
    */
   async get(key, options = {}) {
-    const { r, pr, timeout, ...unknown } = optionsOf(options);
+    const { r, pr, sloppy, timeout, ...unknown } = optionsOf(options);
     refuse(unknown);
-    const { router } = this.#target;
+    const { router, type } = this.#target;
+    const request = this.#request("GET", key, { r, pr: primariesOf(type, pr, sloppy) });
     const interpret = (/** @type {Verified} */ response) => readOf(this.#format, response);
-    return router.send(this.#request("GET", key, { r, pr }), router.deadline(timeout), interpret);
+    return router.send(request, router.deadline(timeout), interpret);
   }
 
   /**
@@ -51,15 +52,16 @@ class TypedBucket {
    * @param {Options} options
    */
   async delete(key, options = {}) {
-    const { context, idempotencyKey, w, pw, regions, timeout, ...unknown } = optionsOf(options);
+    const { context, idempotencyKey, w, pw, sloppy, regions, timeout, ...unknown } = optionsOf(options);
     refuse(unknown);
+    const quorums = writeQuorums(this.#target.type, { w, pw, sloppy });
     const deadline = this.#target.router.deadline(timeout);
     // Without a context, an attempt that waits in a paused node would delete later updates.
-    const seen = context || (await this.get(key, { timeout })).context;
+    const seen = context || (await this.get(key, { pr: quorums.pr, timeout })).context;
     if (!seen) return false;
     const fits = seen.length <= MAX_CONTEXT_HEADER;
     const request = {
-      ...this.#request("DELETE", key, { w, pw, regions }),
+      ...this.#request("DELETE", key, { ...quorums, regions }),
       headers: writeHeaders({ context: fits ? seen : undefined, idempotencyKey }),
       body: fits ? undefined : bytesOf(JSON.stringify({ context: seen })),
     };
@@ -97,16 +99,18 @@ class TypedBucket {
    */
   [SEND](key, { body, hasIncrement }, options) {
     if (typeof options !== "object") throw new TypeError("the options are an object: pass several elements as a list");
-    const { context, ttl, extendTtl = false, r, w, pw, regions, idempotencyKey, timeout, ...unknown } = options;
+    const { context, ttl, extendTtl = false, idempotencyKey, ...rest } = options;
+    const { r, w, pw, sloppy, regions, timeout, ...unknown } = rest;
     refuse(unknown);
     if (typeof extendTtl !== "boolean") throw new TypeError("extendTtl is true or false: pass the duration as ttl");
     if (hasIncrement && idempotencyKey !== undefined) {
       throw new InvalidRequest("an idempotencyKey does not make it safe to repeat an increment: leave it out");
     }
-    const { router } = this.#target;
+    const { router, type } = this.#target;
     const expiry = { ttl: secondsOf(ttl), extend_ttl: extendTtl ? "true" : undefined };
+    const quorums = writeQuorums(type, { w, pw, sloppy });
     const request = {
-      ...this.#request("POST", key, { returnbody: "true", ...expiry, r, w, pw, regions }),
+      ...this.#request("POST", key, { returnbody: "true", ...expiry, r, ...quorums, regions }),
       headers: { ...writeHeaders({ idempotencyKey }), "content-type": "application/json" },
       body: bytesOf(stringifyExactly(context ? { ...body, context } : body)),
       hasIncrement,

@@ -63,7 +63,7 @@ class Nodes {
 
   fetch = async (url, { headers, signal }) => {
     const { hostname, pathname, searchParams } = new URL(url);
-    if (!this.#names.has(hostname)) this.#names.set(hostname, "abc"[this.#names.size - 1]);
+    if (!this.#names.has(hostname)) this.#names.set(hostname, "abcde"[this.#names.size - 1]);
     const name = this.#names.get(hostname);
     const answers = this.#answers.get(name);
     const isProbe = pathname === "/ping" || searchParams.get("key") === "starling-probe";
@@ -105,9 +105,13 @@ const REQUESTS = {
 };
 
 function isMarked(send, { searchParams, headers }) {
-  if (send === "increment") return searchParams.has("confirm");
-  if (send === "strict_put") return headers.get("x-starling-first-attempt") === "false";
-  return headers.has("x-starling-retry");
+  if (send === "get") return headers.has("x-starling-retry");
+  assert.match(headers.get("idempotency-key"), /^57a1d0c5[0-9a-f]{24}$/);
+  assert.match(headers.get("x-starling-first-attempt"), /^(true|false)$/);
+  const isLater = headers.get("x-starling-first-attempt") === "false";
+  if (send !== "strict_put") assert.equal(headers.has("x-starling-retry"), isLater);
+  if (send === "increment") assert.equal(searchParams.has("confirm"), isLater);
+  return isLater;
 }
 
 function check(step, attempts, result, took) {

@@ -3,6 +3,7 @@
 import itertools
 import json
 import pickle
+import re
 import ssl
 import threading
 import time
@@ -51,7 +52,7 @@ class Nodes:
         self.now += seconds
 
     def handle(self, request):
-        name = self.names.setdefault(request.url.host, "abc?"[len(self.names) - 1])
+        name = self.names.setdefault(request.url.host, "abcde?"[len(self.names) - 1])
         answers = self.answers[name]
         is_probe = request.url.path == "/ping" or request.url.params.get("key") == "starling-probe"
         answer = answers[-1] if is_probe or len(answers) == 1 else answers.pop(0)
@@ -115,11 +116,14 @@ def request_of(client, step):
 
 
 def is_marked(send, request):
-    if send == "increment":
-        return "confirm" in request.url.params
-    if send == "strict_put":
-        return request.headers["x-starling-first-attempt"] == "false"
-    return "x-starling-retry" in request.headers
+    if send == "get":
+        assert not {"idempotency-key", "x-starling-first-attempt", "x-starling-retry"} & set(request.headers)
+        return False
+    assert re.fullmatch("57a1d0c5[0-9a-f]{24}", request.headers["idempotency-key"])
+    is_later = request.headers["x-starling-first-attempt"] == "false"
+    assert send == "strict_put" or is_later == ("x-starling-retry" in request.headers)
+    assert send != "increment" or is_later == ("confirm" in request.url.params)
+    return is_later
 
 
 def check(step, attempts, error, took):

@@ -13,6 +13,7 @@ from starling._buckets import AsyncBucket, AsyncStrictBucket, Bucket, StrictBuck
 from starling._bulk import Delete, Put
 from starling._client import AsyncClient, Client
 from starling._errors import (
+    ConcurrentWrite,
     ConditionNotMet,
     CursorExpired,
     Denied,
@@ -33,6 +34,7 @@ from starling._errors import (
     RegionsNotMet,
     RequestForgotten,
     StarlingError,
+    TooFewPrimaries,
     Unavailable,
     UnexpectedAnswer,
     UnresolvedSiblings,
@@ -85,6 +87,7 @@ __all__ = [
     "BucketNames",
     "Change",
     "Client",
+    "ConcurrentWrite",
     "ConditionNotMet",
     "Counters",
     "CursorExpired",
@@ -135,6 +138,7 @@ __all__ = [
     "Sibling",
     "StarlingError",
     "StrictBucket",
+    "TooFewPrimaries",
     "Transaction",
     "TypedChange",
     "TypedFeedPage",

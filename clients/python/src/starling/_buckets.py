@@ -82,17 +82,27 @@ class Bucket(Handle):
     drop_index = blocking(drop_index)
     indexes = blocking(indexes)
 
-    def keys(self, prefix: Parts = "", *, after: Key | None = None, page_size: int | None = None) -> Listing[str]:
+    def keys(
+        self,
+        prefix: Parts = "",
+        *,
+        after: Key | None = None,
+        page_size: int | None = None,
+        allow_incomplete: bool = False,
+    ) -> Listing[str]:
         """The keys in the order of their bytes. Each page has a deadline of its own.
 
         A tuple as `prefix` selects the keys that begin with these whole parts.
         Bytes that are not UTF-8 appear as surrogates, as in `os.listdir`. All methods accept such keys.
+        A page that may be incomplete raises `QuorumNotMet`. With `allow_incomplete`, it sets `may_be_incomplete`.
         """
         completeness = Completeness()
 
         def items(after: Key | None) -> Generator[str, None, None]:
             while True:
-                keys, after, may_be_incomplete = self._client._run(self._operations.page(prefix, after, page_size))
+                keys, after, may_be_incomplete = self._client._run(
+                    self._operations.page(prefix, after, page_size, allow_incomplete)
+                )
                 completeness.may_be_incomplete |= may_be_incomplete
                 yield from keys
                 if after is None:
@@ -110,18 +120,25 @@ class Bucket(Handle):
         partitions: tuple[int, int] | None = None,
         cursor: str | None = None,
         page_size: int | None = None,
+        allow_incomplete: bool = False,
     ) -> Listing[Scanned]:
         """The keys with their values, partition by partition. Each page has a deadline of its own.
 
         Each entry has its context and its clock, unless `clocks` is False or the user may only list the keys.
-        `prefix` is as for `keys`, and `tombstones` adds deleted keys. `partitions` is an inclusive pair
-        `(first, last)`. `cursor` continues an earlier scan after one of its entries.
+        `prefix` and `allow_incomplete` are as for `keys`, and `tombstones` adds deleted keys. `partitions` is an
+        inclusive pair `(first, last)`. `cursor` continues an earlier scan after one of its entries.
         """
         completeness = Completeness()
 
         def items(cursor: str | None) -> Generator[Scanned, None, None]:
             scan = Scan(
-                self._operations, KeyPrefix.of(prefix), Contents(values, clocks), tombstones, partitions, page_size
+                self._operations,
+                KeyPrefix.of(prefix),
+                Contents(values, clocks),
+                tombstones,
+                partitions,
+                page_size,
+                allow_incomplete,
             )
             while True:
                 entries, cursor, may_be_incomplete = self._client._run(scan.page(cursor))
@@ -145,6 +162,7 @@ class Bucket(Handle):
         limit: int | None = None,
         cursor: str | None = None,
         timeout: float | None = None,
+        allow_incomplete: bool = False,
     ) -> Query:
         """Selects keys by an index, and sends nothing yet. A query needs the permissions `list` and `read`.
 
@@ -162,9 +180,10 @@ class Bucket(Handle):
             limit: The most matches of all pages together.
             cursor: Continues after the match that has this cursor, or after the page that has it as `next`.
             timeout: The seconds for each page, including retries.
+            allow_incomplete: A page that may be incomplete sets `may_be_incomplete`, and raises no `QuorumNotMet`.
         """
         conditions = conditions_of(equal, from_, to, through, prefix, left_out)
-        request = QueryRequest(self._operations, index, conditions, reverse, limit, cursor, timeout)
+        request = QueryRequest(self._operations, index, conditions, reverse, limit, cursor, timeout, allow_incomplete)
         return Query(self._client, request)
 
     def watch(
@@ -207,14 +226,21 @@ class AsyncBucket(AsyncHandle):
     drop_index = awaitable(drop_index)
     indexes = awaitable(indexes)
 
-    def keys(self, prefix: Parts = "", *, after: Key | None = None, page_size: int | None = None) -> AsyncListing[str]:
+    def keys(
+        self,
+        prefix: Parts = "",
+        *,
+        after: Key | None = None,
+        page_size: int | None = None,
+        allow_incomplete: bool = False,
+    ) -> AsyncListing[str]:
         """See `Bucket.keys`."""
         completeness = Completeness()
 
         async def items(after: Key | None) -> AsyncGenerator[str, None]:
             while True:
                 keys, after, may_be_incomplete = await self._client._run(
-                    self._operations.page(prefix, after, page_size)
+                    self._operations.page(prefix, after, page_size, allow_incomplete)
                 )
                 completeness.may_be_incomplete |= may_be_incomplete
                 for key in keys:
@@ -234,13 +260,20 @@ class AsyncBucket(AsyncHandle):
         partitions: tuple[int, int] | None = None,
         cursor: str | None = None,
         page_size: int | None = None,
+        allow_incomplete: bool = False,
     ) -> AsyncListing[Scanned]:
         """See `Bucket.scan`. The next page is requested while the caller works on the current one."""
         completeness = Completeness()
 
         async def items(cursor: str | None) -> AsyncGenerator[Scanned, None]:
             scan = Scan(
-                self._operations, KeyPrefix.of(prefix), Contents(values, clocks), tombstones, partitions, page_size
+                self._operations,
+                KeyPrefix.of(prefix),
+                Contents(values, clocks),
+                tombstones,
+                partitions,
+                page_size,
+                allow_incomplete,
             )
             page = asyncio.create_task(self._client._run(scan.page(cursor)))
             try:
@@ -272,10 +305,11 @@ class AsyncBucket(AsyncHandle):
         limit: int | None = None,
         cursor: str | None = None,
         timeout: float | None = None,
+        allow_incomplete: bool = False,
     ) -> AsyncQuery:
         """See `Bucket.query`."""
         conditions = conditions_of(equal, from_, to, through, prefix, left_out)
-        request = QueryRequest(self._operations, index, conditions, reverse, limit, cursor, timeout)
+        request = QueryRequest(self._operations, index, conditions, reverse, limit, cursor, timeout, allow_incomplete)
         return AsyncQuery(self._client, request)
 
     async def watch(

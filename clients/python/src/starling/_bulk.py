@@ -7,11 +7,9 @@ that a single request would get.
 
 import base64
 import json
-import uuid
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass, field, replace
-from functools import partial
 from typing import Any, Generic, TypeVar
 
 from starling._errors import InvalidRequest, OutcomeUnknown, StarlingError, Unavailable
@@ -23,8 +21,8 @@ from starling._operations import (
     Quorum,
     Ttl,
     check_strict_context,
+    identity_headers,
     seconds_of,
-    strict_identity,
     value_headers,
 )
 from starling._retry import FINAL_ERRORS, IDEMPOTENCY_KEY, NOT_APPLIED, Request, error_of
@@ -74,19 +72,21 @@ def get_many(
     *,
     r: Quorum | None = None,
     pr: Quorum | None = None,
+    sloppy: bool = False,
     timeout: float | None = None,
 ) -> Steps[list[Fetched | StarlingError]]:
     """Reads any number of keys. Returns the result or the error of each key, in order. `timeout` is for each batch."""
     if isinstance(keys, str | bytes):
         raise TypeError("`keys` is a list of keys, not one key")
+    pr = operations.primaries(pr, sloppy)
 
     def parse(result: Any) -> Fetched:
         return Fetched(json_siblings_of(result["siblings"]), result["context"], operations.resolve)
 
-    items = [
-        _Item(key, json_of(blob_of(key)), parse, partial(operations.get, key, r=r, pr=pr, timeout=timeout))
-        for key in map(key_bytes, keys)
-    ]
+    def get(item: _Item[Fetched]) -> Steps[Fetched]:
+        return operations.get(item.key, r=r, pr=pr, timeout=timeout)
+
+    items = [_Item(key, json_of(blob_of(key)), parse, get) for key in map(key_bytes, keys)]
     return (yield from _run(operations, "/v1/get-many", "keys", {"r": r, "pr": pr}, items, timeout))
 
 
@@ -96,6 +96,7 @@ def put_many(
     *,
     w: Quorum | None = None,
     pw: Quorum | None = None,
+    sloppy: bool = False,
     regions: int | None = None,
     timeout: float | None = None,
 ) -> Steps[list[Written | StarlingError]]:
@@ -103,6 +104,7 @@ def put_many(
 
     The writes are not atomic. Writes of the same key are sent one after another. `timeout` is for each batch.
     """
+    pw = operations.primaries(pw, sloppy)
     shared = {"w": w, "pw": pw, "regions": regions, "timeout": timeout}
     items = [_item_of(operations, _write_of(write), shared) for write in writes]
     return (
@@ -130,9 +132,10 @@ class _Item(Generic[T]):
     key: bytes
     json: bytes
     parse: Callable[[Any], T]
-    send_alone: Callable[[], Steps[T]]
+    send_alone: Callable[["_Item[T]"], Steps[T]]
+    is_write: bool = False
     idempotency_key: str | None = None
-    """None for a get, and for a strict write until it gets the id of its batch."""
+    """None for a get, and for a write until it gets the id of its batch."""
     is_strict_write: bool = False
     tried: list[tuple[str, Failure]] = field(default_factory=list)
     result: T | StarlingError | None = None
@@ -153,18 +156,21 @@ class _Batch(Generic[T]):
         self._list_name = list_name.encode()
         self._failures: list[Failure] = []
         headers = {"content-type": "application/json"}
-        if items[0].is_strict_write:
-            # The id is dated only now, because the earlier batches may have taken long.
-            headers |= strict_identity(None)
+        if items[0].is_write:
+            # The id is dated only now, because the earlier batches may have taken long. Each key remembers its ids
+            # separately, so the writes can share one id.
+            headers |= identity_headers(None)
             for item in items:
                 item.idempotency_key = item.idempotency_key or headers[IDEMPOTENCY_KEY]
-        self.request = Request("POST", path, query, headers, self._body(), self._note)
+        self.request = Request(
+            "POST", path, query, headers, self._body(), self._note, is_strict=items[0].is_strict_write
+        )
 
     def parse(self, response: Response) -> Failure | None:
         """Settles the keys that have succeeded. If others have failed, the attempt counts as a failure."""
         results = json.loads(response.body)["results"]
         # A node may answer only the first gets. The others go into the next batch.
-        least = 1 if self.pending[0].idempotency_key is None else len(self.pending)
+        least = len(self.pending) if self.pending[0].is_write else 1
         if response.status != 200 or not least <= len(results) <= len(self.pending):
             raise Unexpected("the answer does not have the results of the requested keys")
         outcomes = [
@@ -178,7 +184,7 @@ class _Batch(Generic[T]):
                 self._failures.append(outcome)
             else:
                 item.result = outcome
-        return min(self._failures, key=lambda failure: failure.kind in FINAL_ERRORS, default=None)
+        return min(self._failures, key=_rank_for_retry, default=None)
 
     def _note(self, node: str, failure: Failure) -> None:
         """Records a failed attempt for each key, and leaves only the keys that may be retried in the request."""
@@ -194,6 +200,11 @@ class _Batch(Generic[T]):
 
     def _body(self) -> bytes:
         return b'{"%s":[%s]}' % (self._list_name, b",".join(item.json for item in self.pending))
+
+
+def _rank_for_retry(failure: Failure) -> tuple[bool, bool]:
+    """The first failure decides the retry. That retry must be marked if any of its writes may have been applied."""
+    return failure.kind in FINAL_ERRORS, failure.kind in NOT_APPLIED
 
 
 def _run(
@@ -235,7 +246,7 @@ def _take_batch(queue: deque[_Item[T]]) -> list[_Item[T]]:
         if batch and size > MAX_BYTES:
             break
         batch.append(item := queue.popleft())
-        if item.idempotency_key is not None or item.is_strict_write:
+        if item.is_write:
             written.add(item.key)
     return batch
 
@@ -246,12 +257,12 @@ def _send_each_alone(items: list[_Item[T]]) -> Steps[bool]:
     for item in items:
         if not is_down:
             try:
-                item.result = yield from item.send_alone()
+                item.result = yield from item.send_alone(item)
                 continue
             except StarlingError as error:
                 item.result, is_down = error, type(error) is Unavailable
         # An earlier attempt of the batch, at another node, may have applied the write.
-        if item.idempotency_key is not None and any(failure.kind not in NOT_APPLIED for _, failure in item.tried):
+        if item.is_write and any(failure.kind not in NOT_APPLIED for _, failure in item.tried):
             item.result = item.error()
     return is_down
 
@@ -268,19 +279,20 @@ def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, A
     if operations.is_strict:
         check_strict_context(write.context)
     key = key_bytes(write.key)
-    identity = uuid.uuid4().hex if write.idempotency_key is None and not operations.is_strict else write.idempotency_key
-    arguments: dict[str, Any] = vars(write) | {"idempotency_key": identity, **shared}
+    arguments: dict[str, Any] = {**vars(write), **shared}
+    identity = arguments.pop("idempotency_key")
     condition = "unchanged" if write.if_unchanged else None
     fields = {"key": blob_of(key), "context": write.context, "condition": condition, "idempotency_key": identity}
+    traits: dict[str, Any] = {"is_write": True, "idempotency_key": identity, "is_strict_write": operations.is_strict}
     if isinstance(write, Delete):
         if not write.context:
             raise InvalidRequest("a Delete needs the context of a read, or of an entry")
 
-        def delete() -> Steps[Written]:
-            yield from operations.delete(**arguments)
+        def delete(item: _Item[Written]) -> Steps[Written]:
+            yield from operations.delete(**arguments, idempotency_key=item.idempotency_key)
             return DELETED
 
-        return _Item(key, json_of(fields | {"delete": True}), lambda _: DELETED, delete, identity, operations.is_strict)
+        return _Item(key, json_of(fields | {"delete": True}), lambda _: DELETED, delete, **traits)
 
     if write.if_absent:
         if write.if_unchanged:
@@ -292,9 +304,11 @@ def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, A
         # Keep the bytes for a single put, because the caller may have changed its dict by then.
         arguments["value"] = base64.b64decode(stored["value"]["base64"])
         arguments["content_type"] = stored["metadata"]["content-type"]
-    return _Item(
-        key, json_of(fields), _written_of, partial(operations.put, **arguments), identity, operations.is_strict
-    )
+
+    def put(item: _Item[Written]) -> Steps[Written]:
+        return operations.put(**arguments, idempotency_key=item.idempotency_key)
+
+    return _Item(key, json_of(fields), _written_of, put, **traits)
 
 
 def _written_of(result: Any) -> Written:

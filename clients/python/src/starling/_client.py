@@ -131,9 +131,9 @@ class Client:
         """Returns a bucket of locks, which need not be created first."""
         return Locks(self, Operations(self._router, name, type="locks"))
 
-    def buckets(self, type: BucketType = "default") -> BucketNames:
-        """The names of all buckets of this type that have keys."""
-        return self._run(list_buckets(self._router, type))
+    def buckets(self, type: BucketType = "default", *, allow_incomplete: bool = False) -> BucketNames:
+        """The names of all buckets of this type that have keys. `allow_incomplete` is as for `Bucket.keys`."""
+        return self._run(list_buckets(self._router, type, allow_incomplete))
 
     def transaction(
         self, name: str | None = None, *, idempotency_key: str | None = None, timeout: float | None = None
@@ -282,9 +282,9 @@ class AsyncClient:
         """Returns a bucket of locks, which need not be created first."""
         return AsyncLocks(self, Operations(self._router, name, type="locks"))
 
-    async def buckets(self, type: BucketType = "default") -> BucketNames:
-        """The names of all buckets of this type that have keys."""
-        return await self._run(list_buckets(self._router, type))
+    async def buckets(self, type: BucketType = "default", *, allow_incomplete: bool = False) -> BucketNames:
+        """The names of all buckets of this type that have keys. `allow_incomplete` is as for `Bucket.keys`."""
+        return await self._run(list_buckets(self._router, type, allow_incomplete))
 
     def transaction(
         self, name: str | None = None, *, idempotency_key: str | None = None, timeout: float | None = None

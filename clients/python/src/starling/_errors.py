@@ -67,7 +67,11 @@ class Unavailable(StarlingError):
 
 
 class QuorumNotMet(Unavailable):
-    """Too few replicas answered a read. Try again when more nodes are up, or use a lower quorum."""
+    """Too few replicas answered a read, or a listing may be incomplete. Try again when more nodes are up."""
+
+
+class TooFewPrimaries(QuorumNotMet):
+    """Too few primaries of the key are up, so nothing was stored. Try again later, or write with `sloppy=True`."""
 
 
 class UnexpectedAnswer(Unavailable):
@@ -95,7 +99,14 @@ class OutcomeUnknown(StarlingError):
 
 
 class RequestForgotten(OutcomeUnknown):
-    """A strict key no longer knows whether it has applied this write. Read the key, because no retry can tell."""
+    """The key no longer knows whether it has applied this write. Read the key, because no retry can tell."""
+
+
+class ConcurrentWrite(OutcomeUnknown):
+    """A conditional write is stored, but a concurrent write may have won. Read the key, and resolve its siblings.
+
+    This is not a `ConditionNotMet`, because repeating an `update` could apply its change twice.
+    """
 
 
 class RegionsNotMet(OutcomeUnknown):

@@ -152,7 +152,7 @@ def _health_of(tried: list[tuple[str, Failure]]) -> Health:
         return "not_asked"
     if kinds & {*FINAL_ERRORS, "overloaded"}:
         return "serving"
-    if kinds & MISSED_QUORUMS:
+    if kinds & {*MISSED_QUORUMS, "too_few_primaries"}:
         return "missed_quorum"
     if kinds & OUTAGES:
         return "lost"

@@ -15,9 +15,6 @@ from starling._silence import TICK, Attempt, SilenceDetector
 from starling._steps import Failure, Response, Send
 from starling._waiting import run_blocking
 
-# Tells the node that another attempt with the same idempotency key may still be under way.
-RETRY_HEADER = (b"x-starling-retry", b"true")
-
 
 @dataclass(slots=True)
 class Hedge:
@@ -28,6 +25,8 @@ class Hedge:
     failure_of: Callable[[Response | Failure], Failure | None]
     not_applied: Container[str]
     """The kinds of failures after which nothing was written."""
+    as_retry: Callable[[Send], Send]
+    """Marks a write, because another attempt may be applied first."""
     as_receipt_only: Callable[[Send], Send]
     """Turns a write into the request for its receipt."""
     node: str | None = None
@@ -46,8 +45,8 @@ class Hedge:
                 if first.is_late and pool.is_open:
                     self.node = self.detector.hedge(first.attempt, self.preferred())
             if self.node:
-                if first.attempt.is_write and RETRY_HEADER not in step.headers:
-                    step = replace(step, headers=[*step.headers, RETRY_HEADER])
+                if first.attempt.is_write:
+                    step = self.as_retry(step)
                 with closing(_Exchange(self.detector, pool, replace(step, node=self.node))) as second:
                     yield from second.resume(None)
                     answer = yield from self._winner(first, second)

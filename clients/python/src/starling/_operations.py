@@ -4,7 +4,6 @@ import itertools
 import json
 import os
 import time
-import uuid
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -34,6 +33,7 @@ from starling._objects import (
     page_of,
     written_of,
 )
+from starling._paging import send_page
 from starling._parts import KeyPrefix, Parts
 from starling._retry import (
     DATED,
@@ -70,6 +70,21 @@ class Operations:
     def is_strict(self) -> bool:
         return self.type in STRICT_TYPES
 
+    def primaries(self, given: Quorum | None, sloppy: bool) -> Quorum | None:
+        """The `pr` or the `pw` of a request. A sloppy quorum needs no primary, so fallbacks count."""
+        if not sloppy:
+            return given
+        if self.is_strict:
+            raise InvalidRequest("a strict key always needs a majority of its primaries: leave out sloppy")
+        if given is not None:
+            raise InvalidRequest("sloppy means pr=0 and pw=0: leave out either sloppy, or pr and pw")
+        return 0
+
+    def write_quorums(self, w: Quorum | None, pw: Quorum | None, sloppy: bool) -> dict[str, Quorum | None]:
+        """The parameters of a write of one key. The reads inside a sloppy write are sloppy too."""
+        pw = self.primaries(pw, sloppy)
+        return {"w": w, "pw": pw, "pr": 0 if pw == 0 else None}
+
     def get(
         self,
         key: Key,
@@ -77,13 +92,16 @@ class Operations:
         stale: bool = False,
         r: Quorum | None = None,
         pr: Quorum | None = None,
+        sloppy: bool = False,
         timeout: float | None = None,
     ) -> Steps[Fetched]:
         """Reads all siblings and their context. A key without a value has no siblings.
 
         `stale` means `r="one"`. For a strict key, the value may then be outdated, or a write that is still undecided.
+        With `sloppy`, fallbacks count towards the quorum, so the read may miss an acknowledged write.
         """
-        return self._read(key, {"r": "one" if stale and r is None else r, "pr": pr}, self.router.deadline(timeout))
+        query = {"r": "one" if stale and r is None else r, "pr": self.primaries(pr, sloppy)}
+        return self._read(key, query, self.router.deadline(timeout))
 
     def put(
         self,
@@ -99,6 +117,7 @@ class Operations:
         metadata: Mapping[str, str] | None = None,
         w: Quorum | None = None,
         pw: Quorum | None = None,
+        sloppy: bool = False,
         regions: int | None = None,
         idempotency_key: str | None = None,
         timeout: float | None = None,
@@ -109,12 +128,13 @@ class Operations:
         `if_unchanged` requires that the key was not written since `context` was read (if None: was never written).
         `content_encoding` says how the caller has compressed the value. Times are in seconds.
         `regions` waits until that many regions have the write durably, including the region that takes it.
+        With `sloppy`, fallbacks count towards the quorum, so a later read may miss the write for a while.
         """
         headers = write_headers(context, if_unchanged, idempotency_key, self.is_strict)
         headers |= value_headers(value, content_type, metadata, content_encoding)
         if if_absent:
             headers["if-none-match"] = "*"
-        query = {"w": w, "pw": pw, "regions": regions, "ttl": seconds_of(ttl)}
+        query = {**self.write_quorums(w, pw, sloppy), "regions": regions, "ttl": seconds_of(ttl)}
         request = self._request("PUT", key, query, headers, bytes_of(value))
         return (yield from self.router.send(request, self.router.deadline(timeout), written_of))
 
@@ -128,6 +148,7 @@ class Operations:
         metadata: Mapping[str, str] | None = None,
         r: Quorum | None = None,
         w: Quorum | None = None,
+        sloppy: bool = False,
         regions: int | None = None,
         timeout: float | None = None,
     ) -> Steps[Written]:
@@ -136,11 +157,13 @@ class Operations:
         It begins again if another writer was faster, so `change` may be called several times. The expiry, the content
         type and the metadata are kept unless they are given. The new value is stored without compression.
         A dict or a list is stored as JSON, and keeps only a content type of JSON.
+        After `ConcurrentWrite`, the new value is stored beside that of another writer.
         """
+        quorums = {"r": r, **self.write_quorums(w, None, sloppy)}
         deadline, conflicts = self.router.deadline(timeout), itertools.count(1)
         while True:
             began = time.monotonic()
-            read = yield from self._read(key, {"r": r}, deadline)
+            read = yield from self._read(key, {"r": r, "pr": quorums["pr"]}, deadline)
             if any(sibling.content_encoding for sibling in read.siblings):
                 raise InvalidRequest("the client cannot decompress this value: use get and put instead of update")
             value = change(read.value)
@@ -155,7 +178,7 @@ class Operations:
                 # Require that the key still has a value. Otherwise a value that expires meanwhile would be written
                 # again without its expiry.
                 headers["if-match"] = "*"
-            query = {"r": r, "w": w, "regions": regions, "ttl": seconds_of(ttl)}
+            query = {**quorums, "regions": regions, "ttl": seconds_of(ttl)}
             request = self._request("PUT", key, query, headers, bytes_of(value))
             try:
                 return (yield from self.router.send(request, deadline, written_of))
@@ -176,6 +199,7 @@ class Operations:
         metadata: Mapping[str, str] | None = None,
         r: Quorum | None = None,
         w: Quorum | None = None,
+        sloppy: bool = False,
         regions: int | None = None,
         timeout: float | None = None,
     ) -> Steps[Written]:
@@ -196,6 +220,7 @@ class Operations:
             metadata=metadata,
             r=r,
             w=w,
+            sloppy=sloppy,
             regions=regions,
             timeout=timeout,
         )
@@ -208,21 +233,23 @@ class Operations:
         if_unchanged: bool = False,
         w: Quorum | None = None,
         pw: Quorum | None = None,
+        sloppy: bool = False,
         regions: int | None = None,
         idempotency_key: str | None = None,
         timeout: float | None = None,
     ) -> Steps[bool]:
         """Deletes the siblings that `context` covers, or else all that a read finds. False if there was no value."""
+        quorums = self.write_quorums(w, pw, sloppy)
         deadline = self.router.deadline(timeout)
         if context is None and not if_unchanged and not self.is_strict:
             # Read a context first. Without one, an attempt that waits in a paused node would delete later writes.
             # `If-None-Match: *` keeps the value out of the response; HEAD would do so too, but would drop error texts.
-            read = self._request("GET", key, {}, {"if-none-match": "*"})
+            read = self._request("GET", key, {"pr": quorums["pr"]}, {"if-none-match": "*"})
             context = yield from self.router.send(read, deadline, context_of)
             if context is None:
                 return False
         headers = write_headers(context, if_unchanged, idempotency_key, self.is_strict)
-        request = self._request("DELETE", key, {"w": w, "pw": pw, "regions": regions}, headers)
+        request = self._request("DELETE", key, {**quorums, "regions": regions}, headers)
         return (yield from self.router.send(request, deadline, has_deleted))
 
     def ensure_overwriting(self, ttl: float | timedelta | None = None, *, timeout: float = 30.0) -> Steps[None]:
@@ -239,7 +266,9 @@ class Operations:
         with repeatable_change():
             yield from self.router.send(request, self.router.deadline(timeout), lambda done: expect_status(done, 204))
 
-    def page(self, prefix: Parts, after: Key | None, size: int | None) -> Steps[tuple[list[str], str | None, bool]]:
+    def page(
+        self, prefix: Parts, after: Key | None, size: int | None, allow_incomplete: bool
+    ) -> Steps[tuple[list[str], str | None, bool]]:
         """Returns a page of keys, the key after which the next page begins, and whether the page may be incomplete.
 
         An empty page need not be the last.
@@ -248,7 +277,9 @@ class Operations:
         selected = KeyPrefix.of(prefix)
         query = {**self.bucket_query, "prefix": selected.sent, "after": start, "limit": size}
         request = Request("GET", "/v1/keys", query)
-        steps = self.router.send(request, self.router.deadline(None), lambda page: page_of(page, start))
+        steps = send_page(
+            self.router, request, self.router.deadline(None), lambda page: page_of(page, start), allow_incomplete
+        )
         keys, last, may_be_incomplete = yield from steps
         return list(filter(selected.matches, keys)), last, may_be_incomplete
 
@@ -260,14 +291,16 @@ class Operations:
         self, method: str, key: Key, query: Mapping[str, object], headers: Mapping[str, str], body: bytes | None = None
     ) -> Request:
         # Send the key in the query, because proxies and httpx would remove the keys `.` and `..` from a path.
-        return Request(method, OBJECT_PATH, {**self.bucket_query, "key": key_bytes(key), **query}, headers, body)
+        query = {**self.bucket_query, "key": key_bytes(key), **query}
+        return Request(method, OBJECT_PATH, query, headers, body, is_strict=self.is_strict and method != "GET")
 
 
-def list_buckets(router: Router | Failover, type: BucketType) -> Steps[BucketNames]:
+def list_buckets(router: Router | Failover, type: BucketType, allow_incomplete: bool) -> Steps[BucketNames]:
     if type not in get_args(BucketType):
         raise InvalidRequest(f"a bucket type is one of {', '.join(get_args(BucketType))}")
     path = "/buckets" if type == "default" else f"/types/{type}/buckets"
-    return router.send(Request("GET", path, {"buckets": "true"}), router.deadline(None), buckets_of)
+    request = Request("GET", path, {"buckets": "true"})
+    return send_page(router, request, router.deadline(None), buckets_of, allow_incomplete)
 
 
 @contextmanager
@@ -287,9 +320,7 @@ def write_headers(
 ) -> dict[str, str]:
     if is_strict:
         check_strict_context(context)
-        headers = strict_identity(idempotency_key)
-    else:
-        headers = {IDEMPOTENCY_KEY: uuid.uuid4().hex if idempotency_key is None else idempotency_key}
+    headers = identity_headers(idempotency_key)
     if if_unchanged:
         headers["x-riak-if-not-modified"] = context or ""
     elif context:
@@ -303,8 +334,11 @@ def check_strict_context(context: str | None) -> None:
         raise InvalidRequest("the context is empty: pass the context of a read, or leave it out")
 
 
-def strict_identity(idempotency_key: str | None) -> dict[str, str]:
-    """The headers that identify a strict write. By the date in the id, a key knows whether it can judge a retry."""
+def identity_headers(idempotency_key: str | None) -> dict[str, str]:
+    """The headers that identify a write. By the date in the id, a key knows whether it can judge a retry.
+
+    The caller's own idempotency key is never a first attempt, because an earlier call may have used it.
+    """
     if idempotency_key is not None:
         return {IDEMPOTENCY_KEY: idempotency_key, FIRST_ATTEMPT: "false"}
     return {IDEMPOTENCY_KEY: new_idempotency_key(), FIRST_ATTEMPT: "true"}
@@ -313,7 +347,7 @@ def strict_identity(idempotency_key: str | None) -> dict[str, str]:
 def new_idempotency_key() -> str:
     """A dated request id for one write. Save it before the write, so that you can repeat the write after a crash.
 
-    Make the id just before its first use. A strict key raises `RequestForgotten` for an id older than its receipts.
+    Make the id just before its first use. A key raises `RequestForgotten` for an id older than the ids it remembers.
     """
     return f"{DATED}{time.time_ns() // 1_000_000:012x}{os.urandom(6).hex()}"
 

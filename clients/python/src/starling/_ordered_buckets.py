@@ -52,17 +52,20 @@ class Range(Paged):
         self._completeness = completeness = Completeness()
         return self._client._run(self._query.count(completeness))
 
-    def delete(self, *, w: Quorum | None = None, pw: Quorum | None = None) -> Deleted:
+    def delete(
+        self, *, w: Quorum | None = None, pw: Quorum | None = None, sloppy: bool = False, allow_incomplete: bool = False
+    ) -> Deleted:
         """Deletes the values that the range finds. A range with a limit is refused.
 
-        Check `may_be_incomplete` of the result: unreachable members may hold further keys.
+        If unreachable members may hold further keys, the call deletes the keys that it reaches, and then fails. With
+        `allow_incomplete`, it sets `may_be_incomplete` of the result instead.
 
         After `OutcomeUnknown`, some keys may be deleted, and repeating the call continues.
 
         A write that the range has not seen survives, unless it has overwritten a found key in a last-write-wins bucket.
         """
         self._completeness = completeness = Completeness()
-        return self._client._run(self._query.delete(w, pw, completeness))
+        return self._client._run(self._query.delete(w, pw, sloppy, allow_incomplete, completeness))
 
 
 class AsyncRange(Paged):
@@ -99,10 +102,12 @@ class AsyncRange(Paged):
         self._completeness = completeness = Completeness()
         return await self._client._run(self._query.count(completeness))
 
-    async def delete(self, *, w: Quorum | None = None, pw: Quorum | None = None) -> Deleted:
+    async def delete(
+        self, *, w: Quorum | None = None, pw: Quorum | None = None, sloppy: bool = False, allow_incomplete: bool = False
+    ) -> Deleted:
         """See `Range.delete`."""
         self._completeness = completeness = Completeness()
-        return await self._client._run(self._query.delete(w, pw, completeness))
+        return await self._client._run(self._query.delete(w, pw, sloppy, allow_incomplete, completeness))
 
 
 class OrderedBucket(Bucket):
@@ -120,8 +125,10 @@ class OrderedBucket(Bucket):
         cursor: str | None = None,
         r: Quorum | None = None,
         pr: Quorum | None = None,
+        sloppy: bool = False,
         timeout: float | None = None,
         complete: bool = False,
+        allow_incomplete: bool = False,
     ) -> Range:
         """Selects keys of one group, and sends nothing yet. A key consists of its group, a `/` and its sort key.
 
@@ -138,10 +145,27 @@ class OrderedBucket(Bucket):
             cursor: Continues after the entry that has this cursor.
             r: How many replicas have to answer.
             pr: How many primaries have to answer.
+            sloppy: Lets fallbacks count towards the quorum, also in `delete`.
             timeout: The seconds for each page, including retries.
-            complete: Asks every member. The range then has every acknowledged key, or sets `may_be_incomplete`.
+            complete: Asks every member. The range then has every acknowledged key, or raises `QuorumNotMet`.
+            allow_incomplete: A page that may be incomplete sets `may_be_incomplete` instead, also in `delete`.
         """
-        query = RangeQuery(self._operations, group, from_, to, prefix, reverse, limit, cursor, r, pr, timeout, complete)
+        pr = self._operations.primaries(pr, sloppy)
+        query = RangeQuery(
+            self._operations,
+            group,
+            from_,
+            to,
+            prefix,
+            reverse,
+            limit,
+            cursor,
+            r,
+            pr,
+            timeout,
+            complete,
+            allow_incomplete,
+        )
         return Range(self._client, query)
 
 
@@ -160,11 +184,28 @@ class AsyncOrderedBucket(AsyncBucket):
         cursor: str | None = None,
         r: Quorum | None = None,
         pr: Quorum | None = None,
+        sloppy: bool = False,
         timeout: float | None = None,
         complete: bool = False,
+        allow_incomplete: bool = False,
     ) -> AsyncRange:
         """See `OrderedBucket.range`."""
-        query = RangeQuery(self._operations, group, from_, to, prefix, reverse, limit, cursor, r, pr, timeout, complete)
+        pr = self._operations.primaries(pr, sloppy)
+        query = RangeQuery(
+            self._operations,
+            group,
+            from_,
+            to,
+            prefix,
+            reverse,
+            limit,
+            cursor,
+            r,
+            pr,
+            timeout,
+            complete,
+            allow_incomplete,
+        )
         return AsyncRange(self._client, query)
 
 

@@ -1,13 +1,17 @@
-"""The rules for pages and limits that scans, ranges and queries share."""
+"""The rules for pages and limits that listings, scans, ranges and queries share."""
 
 import json
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
 from decimal import Decimal
 from typing import Any, TypeVar
 
 from starling._errors import Denied, InvalidRequest
+from starling._failover import Failover
 from starling._integrity import Unexpected
 from starling._objects import expect_status
+from starling._retry import Deadline, Request, Router
 from starling._steps import Response, Steps
 
 T = TypeVar("T")
@@ -33,6 +37,21 @@ class Contents:
                 raise
         self.contexts = False
         return (yield from page())
+
+
+def send_page(
+    router: Router | Failover,
+    request: Request,
+    deadline: Deadline,
+    parse: Callable[[Response], T],
+    allow_incomplete: bool,
+) -> Steps[T]:
+    if allow_incomplete:
+        allowed = replace(request, query={**request.query, "allow_incomplete": "true"})
+        # A node before 0.2.0 refuses the parameter, and needs none. Any other invalid request is refused again below.
+        with suppress(InvalidRequest):
+            return (yield from router.send(allowed, deadline, parse))
+    return (yield from router.send(request, deadline, parse))
 
 
 def check_limit(limit: int | None, subject: str) -> None:

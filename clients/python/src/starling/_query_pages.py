@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import date
 from decimal import Decimal
+from functools import partial
 from types import EllipsisType
 from typing import Any
 
@@ -13,7 +14,7 @@ from starling._errors import InvalidRequest
 from starling._indexes import FEATURE, check_index_name
 from starling._objects import may_be_incomplete
 from starling._operations import Operations
-from starling._paging import check_limit, counted_page_of, flag_parameters, rest_after
+from starling._paging import check_limit, counted_page_of, flag_parameters, rest_after, send_page
 from starling._retry import QUERY_PATH, Request
 from starling._scan import Scanned, scanned_of
 from starling._steps import Response, Steps
@@ -51,6 +52,7 @@ class QueryRequest:
     limit: int | None
     cursor: str | None
     timeout: float | None
+    allow_incomplete: bool
 
     def __post_init__(self) -> None:
         check_index_name(self.index)
@@ -61,7 +63,8 @@ class QueryRequest:
         flags = flag_parameters({"values": values, "contexts": contexts, "count": count, "reverse": self.reverse})
         request = Request("GET", QUERY_PATH, {**query, **self.conditions, **flags}, feature=FEATURE)
         router = self.operations.router
-        return router.send(request, router.deadline(self.timeout), lambda response: self._parse(response, values))
+        parse = partial(self._parse, has_values=values)
+        return send_page(router, request, router.deadline(self.timeout), parse, self.allow_incomplete)
 
     def after(self, page: QueryPage) -> "QueryRequest | None":
         has_more, limit = rest_after(page.next, page.count, self.limit)

@@ -7,11 +7,11 @@ from dataclasses import InitVar, dataclass, replace
 from functools import partial
 
 from starling._bulk import Delete, delete_many
-from starling._errors import ConditionNotMet, InvalidRequest, OutcomeUnknown, StarlingError
+from starling._errors import ConditionNotMet, InvalidRequest, OutcomeUnknown, QuorumNotMet, StarlingError
 from starling._listing import Completeness
 from starling._objects import may_be_incomplete
 from starling._operations import Operations, Quorum
-from starling._paging import Contents, check_limit, counted_page_of, flag_parameters, rest_after
+from starling._paging import Contents, check_limit, counted_page_of, flag_parameters, rest_after, send_page
 from starling._parts import Parts, bounds_of, check_integer_bound, group_bytes, is_whole_key
 from starling._retry import RANGE_PATH, Request
 from starling._scan import Scanned, scanned_of
@@ -59,6 +59,7 @@ class RangeQuery:
     pr: Quorum | None
     timeout: float | None
     complete: bool
+    allow_incomplete: bool
 
     def __post_init__(self) -> None:
         check_limit(self.limit, "range")
@@ -79,8 +80,9 @@ class RangeQuery:
             request = Request("GET", RANGE_PATH, {**query, "complete": "true"}, feature="ranges")
             # A node of 0.1.4 refuses the parameter. Any other invalid request is refused again below.
             with suppress(InvalidRequest):
-                return (yield from router.send(request, deadline, parse))
-        page = yield from router.send(Request("GET", RANGE_PATH, query, feature="ranges"), deadline, parse)
+                return (yield from send_page(router, request, deadline, parse, self.allow_incomplete))
+        request = Request("GET", RANGE_PATH, query, feature="ranges")
+        page = yield from send_page(router, request, deadline, parse, self.allow_incomplete)
         # A linearizable read of strict keys is complete without the parameter.
         is_linearizable = self.operations.is_strict and str(self.r) not in {"1", "one"}
         return replace(page, may_be_incomplete=True) if self.complete and not is_linearizable else page
@@ -94,7 +96,9 @@ class RangeQuery:
             total, rest = total + page.count, page.rest
         return total
 
-    def delete(self, w: Quorum | None, pw: Quorum | None, completeness: Completeness) -> Steps[Deleted]:
+    def delete(
+        self, w: Quorum | None, pw: Quorum | None, sloppy: bool, allow_incomplete: bool, completeness: Completeness
+    ) -> Steps[Deleted]:
         """Deletes with contexts, because a delayed attempt of `DELETE /v1/range` could delete later writes."""
         if self.limit is not None:
             message = "a range with a limit cannot be deleted, because a retry would delete further keys: use bounds"
@@ -103,12 +107,24 @@ class RangeQuery:
         if any(is_whole_key(bound, group_bytes(self.group)) for bound in (self.from_, self.to)):
             advice = "give only the sort key, such as entry.sort_key or sort_key(*later_parts)"
             raise InvalidRequest(f"the bounds of a delete must not begin with the group: {advice}")
-        rest: RangeQuery | None = replace(self, complete=True)
+        pw = self.operations.primaries(pw, sloppy or (self.pr == 0 and pw is None and not self.operations.is_strict))
+        pr = 0 if pw == 0 and self.pr is None else self.pr
+        allow_incomplete |= self.allow_incomplete
+        rest: RangeQuery | None = replace(self, pr=pr, complete=True, allow_incomplete=allow_incomplete)
+        refusal: QuorumNotMet | None = None
         deleted = changed = 0
         may_have_deleted = False
         try:
             while rest:
-                page: RangePage = yield from rest.entries(Contents(contexts=True))
+                try:
+                    page: RangePage = yield from rest.entries(Contents(contexts=True))
+                except QuorumNotMet as error:
+                    if rest.allow_incomplete:
+                        raise
+                    # Delete the keys that can be reached before reporting that others may be left.
+                    refusal = error
+                    rest = replace(rest, allow_incomplete=True)
+                    continue
                 completeness.may_be_incomplete |= page.may_be_incomplete
                 deletes = [Delete(entry.key, entry.context) for entry in page.entries]
                 results = yield from delete_many(self.operations, deletes, w, pw, self.timeout)
@@ -121,6 +137,8 @@ class RangeQuery:
                     else:
                         deleted += 1
                 rest = page.rest
+            if refusal and completeness.may_be_incomplete:
+                raise refusal
         except StarlingError as error:
             if may_have_deleted:
                 raise _partly_deleted(error) from error

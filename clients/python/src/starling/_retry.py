@@ -4,7 +4,11 @@
 - A paused process keeps its connections open and says nothing, so an attempt ends when no byte has moved for the
   patience. The patience doubles with each silent node, so that a slow cluster is not flooded with repetitions.
 - A get or an unconditional write is hedged long before that, and a silent node is tried last. See `_silence`.
-- After a missed quorum another node most likely asks the same replicas. So few are tried, each after a pause.
+- After a missed quorum another node most likely asks the same replicas. So there is a pause before each retry, and
+  only enough retries to get past the nodes of a zone that is cut off.
+- A node that sees too few primaries may be the one that is cut off, so each other node is tried once.
+- Each write has a dated id, and is marked as a retry once an attempt may have been applied. A key refuses a marked
+  attempt if it can no longer tell whether it has applied that id.
 - Retries after overload draw on a budget that requests pay into, so that they cannot keep an overloaded cluster down.
 - A denial ends the request, unless the token or password was renewed meanwhile. After a refused certificate, each
   other node is tried once.
@@ -34,6 +38,7 @@ from urllib.parse import quote_from_bytes, urlsplit
 from starling._bucket_types import PLAIN_TYPES
 from starling._connections import Pool
 from starling._errors import (
+    ConcurrentWrite,
     ConditionNotMet,
     CursorExpired,
     Denied,
@@ -53,10 +58,11 @@ from starling._errors import (
     RegionsNotMet,
     RequestForgotten,
     StarlingError,
+    TooFewPrimaries,
     Unavailable,
     UnexpectedAnswer,
 )
-from starling._hedging import RETRY_HEADER, Hedge, probe_in_background
+from starling._hedging import Hedge, probe_in_background
 from starling._integrity import ACCEPTED_ENCODINGS, CHECK, Unexpected, check_of, new_id, verified, without_encoding
 from starling._objects import CONTEXT
 from starling._security import Security
@@ -68,7 +74,8 @@ FIRST_PAUSE = 0.05
 MAX_PAUSE = 1.0
 # For this long after a failure, a node is tried last.
 PENALTY = 5.0
-MAX_MISSED_QUORUMS = 3
+# A request without a quorum gets at least this many attempts, because one address may be a load balancer.
+MIN_QUORUM_ATTEMPTS = 3
 # The retry budget: its start, what each request pays in, and its limit.
 RESERVE_OF_RETRIES = 20.0
 RETRIES_PER_REQUEST = 0.2
@@ -92,8 +99,11 @@ TRANSACT_PATH = "/v1/transact"
 BULK_PATHS = {"/v1/get-many", "/v1/put-many"}
 CONDITIONS = {"if-match", "if-none-match", "x-riak-if-not-modified"}
 IDEMPOTENCY_KEY = "idempotency-key"
-# Each strict write has this header. It is true until an attempt can have reached a node.
+# Each write has this header. It is true until an attempt can have been applied, or a strict write has reached a node.
 FIRST_ATTEMPT = "x-starling-first-attempt"
+# Tells the node that another attempt with the same idempotency key may still be under way.
+RETRY = "x-starling-retry"
+RETRY_MARKS = {FIRST_ATTEMPT: "false", RETRY: "true"}
 # A dated id has this prefix, 12 hexadecimal digits of Unix milliseconds, and 12 random ones.
 DATED = "57a1d0c5"
 COMMON_HEADERS = [(b"accept", b"multipart/mixed, */*"), (b"accept-encoding", ACCEPTED_ENCODINGS)]
@@ -125,13 +135,25 @@ FINAL_ERRORS: dict[str, type[StarlingError]] = {
     "unexpected": UnexpectedAnswer,
     "regions_not_met": RegionsNotMet,
     "request_forgotten": RequestForgotten,
+    "concurrent_write": ConcurrentWrite,
 }
-TRY_ELSEWHERE = {"unavailable", "overloaded", "quorum_not_met", "bucket_filling"}
+TRY_ELSEWHERE = {"unavailable", "overloaded", "quorum_not_met", "too_few_primaries", "bucket_filling"}
 UNSENT = {"unreachable", "untrusted", "busy"}
 NOT_APPLIED = {*REFUSALS, *TRY_ELSEWHERE, *UNSENT}
+# If a key cannot judge a hedge, the outcome of the write is that of the first attempt.
+HEDGE_NOT_APPLIED = {*NOT_APPLIED, "request_forgotten"}
 # A confirmation may overtake its increment, so it is repeated like a request that has missed its quorum.
 MISSED_QUORUMS = {"quorum_not_met", "outcome_unknown", "increment_unknown", "unconfirmed"}
-NODE_FAILURES = {"unreachable", "untrusted", "silent", "disconnected", "unexpected", "unavailable", "overloaded"}
+NODE_FAILURES = {
+    "unreachable",
+    "untrusted",
+    "silent",
+    "disconnected",
+    "unexpected",
+    "unavailable",
+    "overloaded",
+    "too_few_primaries",
+}
 # These statuses mean the same from a node and from a proxy.
 KINDS_OF_STATUSES = {401: "denied", 403: "denied", 429: "overloaded"}
 
@@ -164,12 +186,13 @@ class Request:
     """What a node lacks if it does not know the path."""
     is_probe: bool = False
     """The request fails instead of backing off for a retry."""
-    is_retry: bool = False
-    """An earlier attempt of this write may still be under way."""
+    is_strict: bool = False
+    """The request is a write of strict keys or of a lock."""
 
     @property
-    def is_strict(self) -> bool:
-        return FIRST_ATTEMPT in self.headers
+    def is_retry(self) -> bool:
+        """An earlier attempt of this write may have been applied, or may still be under way."""
+        return RETRY in self.headers
 
     @property
     def may_hedge(self) -> bool:
@@ -190,11 +213,8 @@ class Request:
     def note_failure(self, node: str, failure: Failure) -> None:
         if self.on_failure:
             self.on_failure(node, failure)
-        if self.path == "/v1/put-many":
-            # A refusal may concern only some of the writes.
-            self.is_retry |= failure.kind not in UNSENT
-        elif IDEMPOTENCY_KEY in self.headers:
-            self.is_retry |= failure.kind not in NOT_APPLIED
+        if IDEMPOTENCY_KEY in self.headers and failure.kind not in NOT_APPLIED:
+            self.headers = {**self.headers, **RETRY_MARKS}
 
 
 class Router:
@@ -235,7 +255,6 @@ class Router:
         """
         trace = self._traceparent() if self._traceparent else None
         headers = COMMON_HEADERS + _encode_headers({"traceparent": trace} if trace else {})
-        own_headers = _encode_headers(request.headers)
         login = yield from self._security.login_headers(deadline.left())
         may_renew = True
         query = {name: _bytes_of(value) for name, value in request.query.items() if value is not None}
@@ -258,9 +277,7 @@ class Router:
             # Give the node 90 % of its time, so that its own timeout arrives and names the slow replicas.
             time_limit = f"wait={round(held * 1000)}" if poll else f"timeout={max(1, int(node_time * 900))}"
             target = f"{request.path}?{encoded}&{time_limit}"
-            checked = [*headers, *login, *own_headers, (CHECK.encode(), check_of(attempt_id, query, request.headers))]
-            if request.is_retry:
-                checked.append(RETRY_HEADER)
+            checked = [*headers, *login, *_checked_headers(attempt_id, query, request.headers)]
             # Stop queueing well before the deadline. A later attempt would wrongly blame the node, and leave a write's
             # outcome unknown.
             waits = (wait, held + answer_patience, left - deadline.patience)
@@ -269,7 +286,7 @@ class Router:
             answer = yield Send(node, request.method, target, checked, request.body, *waits, until, held > 0, hedge)
             if hedge and hedge.node and hedge.failure:
                 self._blame(hedge.node, hedge.failure)
-                if hedge.failure.kind not in NOT_APPLIED:
+                if hedge.failure.kind not in HEDGE_NOT_APPLIED:
                     request.note_failure(hedge.node, hedge.failure)
                     tried.append((hedge.node, hedge.failure))
             is_repeated = request.is_retry or (hedge and hedge.node and (hedge.may_have_deleted or not hedge.failure))
@@ -279,12 +296,12 @@ class Router:
             if poll:
                 poll.node = None if isinstance(failure, Failure) else node
             if not isinstance(failure, Failure):
+                self._avoid_cut_off(tried, hedge.node if hedge and hedge.has_won else node)
                 return failure
             if held:
                 deadline = self.deadline(None)
             if request.is_strict and failure.kind not in UNSENT:
                 request.headers = {**request.headers, FIRST_ATTEMPT: "false"}
-                own_headers = _encode_headers(request.headers)
             if failure.status == 401 and may_renew:
                 may_renew = False
                 refused = login
@@ -343,13 +360,20 @@ class Router:
         if failure.kind in {"silent", "unreachable"} and len(self.nodes) > 1:
             self._detector.suspect(node)
 
+    def _avoid_cut_off(self, tried: list[tuple[str, Failure]], served_by: str | None) -> None:
+        """A node is probably cut off if it has missed a quorum that another node has met."""
+        for node, failure in tried:
+            if failure.kind in MISSED_QUORUMS and node != served_by:
+                self._avoided_until[node] = time.monotonic() + PENALTY
+
     def _hedge_of(
         self, request: Request, query: dict[str, bytes], attempt_id: str, parse: Callable[[Response], object]
     ) -> Hedge | None:
         if self.pool and len(self.nodes) > 1 and request.may_hedge:
             failure_of = partial(_failure_in, request, attempt_id, parse)
+            as_retry = partial(_as_retry, request, query, attempt_id)
             as_receipt_only = partial(_as_receipt_only, request, query, attempt_id)
-            return Hedge(self._detector, self._ranked, failure_of, NOT_APPLIED, as_receipt_only)
+            return Hedge(self._detector, self._ranked, failure_of, HEDGE_NOT_APPLIED, as_retry, as_receipt_only)
         return None
 
     def _probe(self, bucket: bytes | None, headers: list[tuple[bytes, bytes]]) -> None:
@@ -414,6 +438,12 @@ def _encode_headers(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
     return [(name.encode(), value.encode()) for name, value in headers.items()]
 
 
+def _checked_headers(
+    attempt_id: str, query: Mapping[str, bytes], headers: Mapping[str, str]
+) -> list[tuple[bytes, bytes]]:
+    return [*_encode_headers(headers), (CHECK.encode(), check_of(attempt_id, query, headers))]
+
+
 def _bytes_of(parameter: object) -> bytes:
     return parameter if isinstance(parameter, bytes) else str(parameter).encode()
 
@@ -441,11 +471,15 @@ def as_deleted(parse: Callable[[Response], T]) -> Callable[[Response], T]:
     return lambda response: parse(Response(204, {}, b"") if response.status == 404 else response)
 
 
+def _as_retry(request: Request, query: dict[str, bytes], attempt_id: str, write: Send) -> Send:
+    marked = _checked_headers(attempt_id, query, {**request.headers, **RETRY_MARKS})
+    return replace(write, headers=list((dict(write.headers) | dict(marked)).items()))
+
+
 def _as_receipt_only(request: Request, query: dict[str, bytes], attempt_id: str, write: Send) -> Send:
     # The check covers the new parameter. If a proxy dropped that parameter, the node could apply the write again.
-    check = check_of(attempt_id, {**query, "receipt_only": b"true"}, request.headers)
-    headers = [(name, check if name == CHECK.encode() else value) for name, value in write.headers]
-    return replace(write, target=f"{write.target}&receipt_only=true", headers=headers)
+    retry = _as_retry(request, {**query, "receipt_only": b"true"}, attempt_id, write)
+    return replace(retry, target=f"{write.target}&receipt_only=true")
 
 
 def _failure_in(
@@ -503,12 +537,17 @@ def _failure_of(response: Response) -> Failure:
 def _pause_after(failures: list[Failure], nodes: int, pauses: Iterator[float]) -> float | None:
     """The time until the next attempt, or None if the request is not retried."""
     kinds, last = Counter(failure.kind for failure in failures), failures[-1].kind
-    if last in FINAL_ERRORS or sum(kinds[kind] for kind in MISSED_QUORUMS) >= MAX_MISSED_QUORUMS:
+    # A zone that is cut off can have half of the nodes, rounded up.
+    max_missed_quorums = max(MIN_QUORUM_ATTEMPTS, (nodes + 1) // 2 + 1)
+    if last in FINAL_ERRORS or sum(kinds[kind] for kind in MISSED_QUORUMS) >= max_missed_quorums:
         return None
     if len(failures) % nodes:
         return next(pauses) if last in MISSED_QUORUMS else 0.0
     this_round = failures[-nodes:]
     if all(failure.kind in {"internal", "untrusted", "bucket_filling"} for failure in this_round):
+        return None
+    answers = {failure.kind for failure in this_round} - {"unreachable"}
+    if answers == {"too_few_primaries"} and len(failures) >= MIN_QUORUM_ATTEMPTS:
         return None
     asked = min((failure.retry_after for failure in this_round if failure.retry_after), default=0.0)
     # Wait at least as long as an overloaded node has asked, with jitter so that clients do not all retry at once.
@@ -524,23 +563,25 @@ def error_of(
 ) -> StarlingError:
     """The error after these attempts. `key` is the idempotency key of a write, and None for a read."""
     failures = [failure for _, failure in tried]
+    last = failures[-1].kind if failures else None
     lines = "".join(dict.fromkeys(f"\n  {node}: {failure.reason}" for node, failure in tried)) + _port_advice(tried)
     if key is not None and may_be_applied(tried):
         # A node speaks only for its own attempt. Following its advice to try again could apply the write twice.
         lines = re.sub(r"Nothing was (done|written): [^.\n]*", "this attempt did nothing", lines)
     if has_increment and may_be_applied(tried):
-        if failures[-1].kind == "regions_not_met":
+        if last == "regions_not_met":
             return IncrementNotReplicated(f"the increment has counted in this region, so do not repeat it.{lines}")
         advice = "Repeat it only if counting twice is better than not counting."
         return IncrementUnknown(f"the increment may have counted, and repeating it may count it twice. {advice}{lines}")
-    if failures and failures[-1].kind == "regions_not_met":
-        # A bulk request has no idempotency key. Its caller gets only the errors of the single writes.
+    if last == "regions_not_met":
         return RegionsNotMet(f"the write is durable in its own region, but not yet in enough others.{lines}", key or "")
-    if is_strict and key and failures:
-        if failures[-1].kind in VERDICTS and re.fullmatch(DATED + "[0-9a-f]{24}", key):
-            return _final_error(failures[-1])
-        if failures[-1].kind == "request_forgotten":
-            return RequestForgotten(f"outcome unknown: the write may have been applied. Read the key.{lines}", key)
+    if last == "request_forgotten":
+        return RequestForgotten(f"outcome unknown: the write may have been applied. Read the key.{lines}", key or "")
+    if last == "concurrent_write":
+        advice = "Read the key, and resolve its siblings."
+        return ConcurrentWrite(f"the write is stored, but a concurrent write may have won. {advice}{lines}", key or "")
+    if is_strict and last in VERDICTS and re.fullmatch(DATED + "[0-9a-f]{24}", key or ""):
+        return _final_error(failures[-1])
     if key is not None and may_be_applied(tried):
         advice = f"Read the key, or repeat the same write with idempotency_key={key!r}."
         if is_transaction:
@@ -551,10 +592,13 @@ def error_of(
         return OutcomeUnknown(f"outcome unknown: the write may have been applied. {advice}{lines}", key)
     if not failures:
         return Unavailable("the deadline passed before any attempt. Nothing was done: raise the timeout.")
-    if failures[-1].kind in FINAL_ERRORS:
+    if last in FINAL_ERRORS:
         return _final_error(failures[-1])
     if all(failure.kind == "untrusted" for failure in failures):
         return Denied(f"TLS failed with every node. Nothing was done.{lines}")
+    if any(failure.kind == "too_few_primaries" for failure in failures):
+        advice = "try again when more nodes are up, or write with sloppy=True"
+        return TooFewPrimaries(f"too few primaries are up. Nothing was done: {advice}.{lines}")
     if any(failure.kind == "quorum_not_met" for failure in failures):
         return QuorumNotMet(f"quorum not met. Nothing was done: try again when more nodes are up.{lines}")
     return Unavailable(f"no node served the request. Nothing was done: check the nodes, and try again.{lines}")

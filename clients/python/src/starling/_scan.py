@@ -3,13 +3,14 @@
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from starling._errors import InvalidRequest
 from starling._integrity import Unexpected
 from starling._objects import Fetched, Resolve, json_siblings_of, key_of, may_be_incomplete
 from starling._operations import Operations
-from starling._paging import Contents
+from starling._paging import Contents, send_page
 from starling._parts import Keyed, KeyPrefix
 from starling._retry import Request
 from starling._steps import Failure, Response, Steps
@@ -44,6 +45,7 @@ class Scan:
     tombstones: bool
     partitions: tuple[int, int] | None
     page_size: int | None
+    allow_incomplete: bool
 
     def __post_init__(self) -> None:
         check_partitions(self.partitions)
@@ -64,7 +66,8 @@ class Scan:
             "limit": self.page_size,
         }
         router, request = self.operations.router, Request("GET", "/v1/scan", query, on_failure=_refuse_older_node)
-        return (yield from router.send(request, router.deadline(None), lambda answer: self._parse(answer, cursor)))
+        parse = partial(self._parse, cursor=cursor)
+        return (yield from send_page(router, request, router.deadline(None), parse, self.allow_incomplete))
 
     def _parse(self, response: Response, cursor: str | None) -> Page:
         page = json.loads(response.body)

@@ -8,7 +8,7 @@ from typing import TypeVar
 from starling._errors import LockHeld, OutOfBounds, StarlingError
 from starling._integrity import Unexpected
 from starling._objects import expect_status, key_bytes
-from starling._operations import Key, Operations, Ttl, seconds_of, strict_identity
+from starling._operations import Key, Operations, Ttl, identity_headers, seconds_of
 from starling._retry import Request
 from starling._steps import Response, Steps
 
@@ -154,7 +154,8 @@ def _send(
     # The path implies the other types, and older nodes refuse the parameter.
     named_type = operations.type if operations.type == "ordered-strict" else None
     query = {"type": named_type, "bucket": operations.bucket, "key": key_bytes(key), **arguments}
-    request = Request("POST", f"/v1/{path}", query, strict_identity(idempotency_key), b"", feature="strict buckets")
+    headers = identity_headers(idempotency_key)
+    request = Request("POST", f"/v1/{path}", query, headers, b"", feature="strict buckets", is_strict=True)
     return operations.router.send(request, operations.router.deadline(timeout), parse)
 
 

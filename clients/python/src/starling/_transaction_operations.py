@@ -11,7 +11,7 @@ from starling._errors import ConditionNotMet, InvalidRequest, StarlingError
 from starling._failover import Failover
 from starling._integrity import Unexpected
 from starling._objects import Fetched, Value, expect_status, json_siblings_of, key_bytes
-from starling._operations import JSON_CONTENT, Key, Ttl, check_strict_context, seconds_of, strict_identity
+from starling._operations import JSON_CONTENT, Key, Ttl, check_strict_context, identity_headers, seconds_of
 from starling._retry import TRANSACT_PATH, Deadline, Request, Router, conflict_pause
 from starling._steps import Response, Sleep, Steps
 
@@ -174,8 +174,8 @@ def commit(
     if not actions:
         return False
     body = _without_none({"name": name, "actions": [address.fields() | fields for address, fields in actions.items()]})
-    headers = JSON_CONTENT | strict_identity(idempotency_key)
-    request = Request("POST", TRANSACT_PATH, {}, headers, json_of(body), feature=FEATURE)
+    headers = JSON_CONTENT | identity_headers(idempotency_key)
+    request = Request("POST", TRANSACT_PATH, {}, headers, json_of(body), feature=FEATURE, is_strict=True)
     return (yield from router.send(request, deadline, _is_repeated))
 
 

@@ -17,16 +17,30 @@ class TypedBucket(Handle, Generic[V]):
     _type: DataType[V]
 
     def get(
-        self, key: Key, *, r: Quorum | None = None, pr: Quorum | None = None, timeout: float | None = None
+        self,
+        key: Key,
+        *,
+        r: Quorum | None = None,
+        pr: Quorum | None = None,
+        sloppy: bool = False,
+        timeout: float | None = None,
     ) -> TypedFetched[V]:
         """Reads the value and its context. A key without a value reads as zero or empty."""
+        pr = self._operations.primaries(pr, sloppy)
         return self._client._run(get(self._operations, self._type, key, r, pr, timeout))
 
     delete = blocking(delete)
 
-    def keys(self, prefix: Parts = "", *, after: Key | None = None, page_size: int | None = None) -> Listing[str]:
+    def keys(
+        self,
+        prefix: Parts = "",
+        *,
+        after: Key | None = None,
+        page_size: int | None = None,
+        allow_incomplete: bool = False,
+    ) -> Listing[str]:
         """See `Bucket.keys`."""
-        return self._as_json().keys(prefix, after=after, page_size=page_size)
+        return self._as_json().keys(prefix, after=after, page_size=page_size, allow_incomplete=allow_incomplete)
 
     def scan(
         self,
@@ -37,10 +51,17 @@ class TypedBucket(Handle, Generic[V]):
         partitions: tuple[int, int] | None = None,
         cursor: str | None = None,
         page_size: int | None = None,
+        allow_incomplete: bool = False,
     ) -> Listing[TypedScanned[V]]:
         """See `Bucket.scan`."""
         entries = self._as_json().scan(
-            prefix, clocks=clocks, tombstones=tombstones, partitions=partitions, cursor=cursor, page_size=page_size
+            prefix,
+            clocks=clocks,
+            tombstones=tombstones,
+            partitions=partitions,
+            cursor=cursor,
+            page_size=page_size,
+            allow_incomplete=allow_incomplete,
         )
         return entries._map(self._type.scanned)
 
@@ -92,16 +113,30 @@ class AsyncTypedBucket(AsyncHandle, Generic[V]):
     _type: DataType[V]
 
     async def get(
-        self, key: Key, *, r: Quorum | None = None, pr: Quorum | None = None, timeout: float | None = None
+        self,
+        key: Key,
+        *,
+        r: Quorum | None = None,
+        pr: Quorum | None = None,
+        sloppy: bool = False,
+        timeout: float | None = None,
     ) -> TypedFetched[V]:
         """Reads the value and its context. A key without a value reads as zero or empty."""
+        pr = self._operations.primaries(pr, sloppy)
         return await self._client._run(get(self._operations, self._type, key, r, pr, timeout))
 
     delete = awaitable(delete)
 
-    def keys(self, prefix: Parts = "", *, after: Key | None = None, page_size: int | None = None) -> AsyncListing[str]:
+    def keys(
+        self,
+        prefix: Parts = "",
+        *,
+        after: Key | None = None,
+        page_size: int | None = None,
+        allow_incomplete: bool = False,
+    ) -> AsyncListing[str]:
         """See `Bucket.keys`."""
-        return self._as_json().keys(prefix, after=after, page_size=page_size)
+        return self._as_json().keys(prefix, after=after, page_size=page_size, allow_incomplete=allow_incomplete)
 
     def scan(
         self,
@@ -112,10 +147,17 @@ class AsyncTypedBucket(AsyncHandle, Generic[V]):
         partitions: tuple[int, int] | None = None,
         cursor: str | None = None,
         page_size: int | None = None,
+        allow_incomplete: bool = False,
     ) -> AsyncListing[TypedScanned[V]]:
         """See `Bucket.scan`."""
         entries = self._as_json().scan(
-            prefix, clocks=clocks, tombstones=tombstones, partitions=partitions, cursor=cursor, page_size=page_size
+            prefix,
+            clocks=clocks,
+            tombstones=tombstones,
+            partitions=partitions,
+            cursor=cursor,
+            page_size=page_size,
+            allow_incomplete=allow_incomplete,
         )
         return entries._map(self._type.scanned)
 

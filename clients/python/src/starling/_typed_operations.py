@@ -34,6 +34,7 @@ def increment(
     extend_ttl: bool = False,
     w: Quorum | None = None,
     pw: Quorum | None = None,
+    sloppy: bool = False,
     regions: int | None = None,
     timeout: float | None = None,
 ) -> Steps[Updated[int]]:
@@ -41,7 +42,7 @@ def increment(
 
     The increment has counted exactly once if the call returns, and at most once after `IncrementUnknown`.
     """
-    query = {**_ttl_query(ttl, extend_ttl), "w": w, "pw": pw, "regions": regions}
+    query = {**_ttl_query(ttl, extend_ttl), **operations.write_quorums(w, pw, sloppy), "regions": regions}
     return _send(operations, COUNTER, key, {"increment": _amount(by)}, query, None, timeout, has_increment=True)
 
 
@@ -54,12 +55,13 @@ def add_elements(
     extend_ttl: bool = False,
     w: Quorum | None = None,
     pw: Quorum | None = None,
+    sloppy: bool = False,
     regions: int | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Steps[Updated[frozenset[str]]]:
     """Adds one string or several. `Maps.update` explains `ttl` and `extend_ttl`."""
-    query = {**_ttl_query(ttl, extend_ttl), "w": w, "pw": pw, "regions": regions}
+    query = {**_ttl_query(ttl, extend_ttl), **operations.write_quorums(w, pw, sloppy), "regions": regions}
     return _send(operations, SET, key, {"add_all": _strings(elements)}, query, idempotency_key, timeout)
 
 
@@ -74,6 +76,7 @@ def remove_elements(
     r: Quorum | None = None,
     w: Quorum | None = None,
     pw: Quorum | None = None,
+    sloppy: bool = False,
     regions: int | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
@@ -83,7 +86,7 @@ def remove_elements(
     An addition that `context` has not seen survives. Without a context, the node reads the key first.
     """
     update = {"remove_all": _strings(elements), "context": context}
-    query = {**_ttl_query(ttl, extend_ttl), "r": r, "w": w, "pw": pw, "regions": regions}
+    query = {**_ttl_query(ttl, extend_ttl), "r": r, **operations.write_quorums(w, pw, sloppy), "regions": regions}
     return _send(operations, SET, key, update, query, idempotency_key, timeout)
 
 
@@ -104,6 +107,7 @@ def update_map(
     r: Quorum | None = None,
     w: Quorum | None = None,
     pw: Quorum | None = None,
+    sloppy: bool = False,
     regions: int | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
@@ -121,6 +125,7 @@ def update_map(
         context: Limits the removals to what a read has seen. Without a context, the node reads the key first.
         ttl: Applies only if the key has no value, or with `extend_ttl`.
         extend_ttl: Counts `ttl`, or the bucket's TTL, from this update. A key that expires later keeps its expiry.
+        sloppy: Lets fallbacks count towards the quorums.
         idempotency_key: Repeats an update after `OutcomeUnknown`. It cannot be combined with `add`.
     """
     for option, given in [("add", add), ("set", set), ("add_to", add_to), ("remove_from", remove_from)]:
@@ -139,7 +144,7 @@ def update_map(
     removed = [f"{name}_{field_type}" for name in _strings(remove) for field_type in FIELD_TYPES]
     removed += [f"{name}_flag" for name in _strings(disable)]
     update = {"update": fields, "remove": removed, "context": context}
-    query = {**_ttl_query(ttl, extend_ttl), "r": r, "w": w, "pw": pw, "regions": regions}
+    query = {**_ttl_query(ttl, extend_ttl), "r": r, **operations.write_quorums(w, pw, sloppy), "regions": regions}
     return _send(operations, MAP, key, update, query, idempotency_key, timeout, has_increment=bool(add))
 
 
@@ -150,19 +155,22 @@ def delete(
     context: str | None = None,
     w: Quorum | None = None,
     pw: Quorum | None = None,
+    sloppy: bool = False,
     regions: int | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Steps[bool]:
     """Removes what `context` has seen, or else all that a read finds. False if there was no value."""
     router, deadline = operations.router, operations.router.deadline(timeout)
+    quorums = operations.write_quorums(w, pw, sloppy)
     if not context:
         # Read a context first. Without one, an attempt that waits in a paused node would delete later updates.
-        context = (yield from router.send(_request(operations, "GET", key, {}), deadline, ANY_TYPE.fetched)).context
+        read = _request(operations, "GET", key, {"pr": quorums["pr"]})
+        context = (yield from router.send(read, deadline, ANY_TYPE.fetched)).context
         if context is None:
             return False
     fits = len(context) <= MAX_CONTEXT_HEADER
-    request = _request(operations, "DELETE", key, {"w": w, "pw": pw, "regions": regions})
+    request = _request(operations, "DELETE", key, {**quorums, "regions": regions})
     request.headers = write_headers(context if fits else None, if_unchanged=False, idempotency_key=idempotency_key)
     request.body = None if fits else json.dumps({"context": context}).encode()
     return (yield from router.send(request, deadline, has_deleted))
