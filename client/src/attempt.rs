@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use starling_core::report::{Outcome, Refusal, ReplicaReport, Role};
-use starling_proto::data::{Effect, OtherError, RequestError, UPGRADE_NEEDED};
+use starling_proto::data::{CONCURRENT_WRITE, Effect, OtherError, RequestError, TOO_FEW_PRIMARIES, UPGRADE_NEEDED};
 use starling_proto::feed::NO_MAJORITY;
 use starling_proto::index::INDEX_BUILDING;
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
-use starling_proto::strict::PARTITION_CLOSED;
+use starling_proto::strict::{PARTITION_CLOSED, REQUEST_FORGOTTEN};
 use starling_proto::transaction::KEY_BUSY;
 
 use crate::denial::permission_denied;
-use crate::error::{Attempt, ClientError, Error, ErrorKind};
+use crate::error::{Attempt, ClientError, Error};
 
 /// How long a node that refused a request is tried last.
 pub(crate) const PENALTY: Duration = Duration::from_secs(2);
@@ -39,11 +39,15 @@ pub(crate) enum AttemptError {
     /// Nothing was done.
     #[error("{0}")]
     Fault(Error),
+    /// Try another node. This node knows that it reaches too few primaries, but it may be the one that is cut off. Nothing
+    /// was done.
+    #[error("{0}")]
+    TooFewPrimaries(String),
     /// Try again after a pause. A write may have been carried out.
     #[error("{error}")]
     MissedQuorum {
         error: ClientError,
-        /// Replicas that this node could not reach. The client can perhaps reach them.
+        /// Nodes that this node could not reach, or else those of other zones. The client can perhaps reach them.
         unreached: Vec<String>,
     },
     /// Try another node. This one has a bad certificate, or disagrees with the client about TLS. Nothing was done.
@@ -64,7 +68,18 @@ impl AttemptError {
         matches!(
             self,
             AttemptError::Unknown(_) | AttemptError::MissedQuorum { error: ClientError::WriteQuorumNotMet { .. }, .. }
-        ) || matches!(self, AttemptError::Final(error) if error.kind() == ErrorKind::OutcomeUnknown)
+        ) || matches!(self, AttemptError::Final(error) if error.may_have_written())
+    }
+
+    /// What this error means for a hedge. A hedge that is refused as forgotten has written nothing, and the only attempt
+    /// that it asks about is still known to the client.
+    pub fn of_hedge(self) -> AttemptError {
+        match self {
+            AttemptError::Final(error) if error.code() == Some(REQUEST_FORGOTTEN) => {
+                AttemptError::NotDone(error.to_string())
+            }
+            other => other,
+        }
     }
 
     /// Whether the attempt put load on a node, so that its retry is charged to the retry budget. A retry after an ended
@@ -74,6 +89,7 @@ impl AttemptError {
             self,
             AttemptError::Unreachable(_)
                 | AttemptError::NotServing(_)
+                | AttemptError::TooFewPrimaries(_)
                 | AttemptError::Insecure(_)
                 | AttemptError::LoginEnded(_)
         )
@@ -100,6 +116,9 @@ pub(crate) fn classify(error: RequestError, address: &str) -> (AttemptError, Opt
             (AttemptError::MissedQuorum { error: client_error(error, address), unreached: Vec::new() }, Some(PENALTY))
         }
         RequestError::Other(other) if other.kind == NO_MAJORITY => (classify_other(*other, address), Some(PENALTY)),
+        RequestError::Other(other) if other.kind == TOO_FEW_PRIMARIES => {
+            (AttemptError::TooFewPrimaries(other.message), Some(PENALTY))
+        }
         RequestError::Internal(_) => (AttemptError::Fault(client_error(error, address).into()), None),
         RequestError::Invalid(_) | RequestError::ConditionNotMet(_) => {
             (AttemptError::Final(client_error(error, address).into()), None)
@@ -133,6 +152,7 @@ fn classify_other(OtherError { kind, message, effect, .. }: OtherError, address:
             let tried = vec![Attempt { address: address.to_owned(), reason: message }];
             let reason = match kind.as_str() {
                 REGIONS_NOT_MET => "too few regions have confirmed the write",
+                CONCURRENT_WRITE => "the write is stored, but a majority has not confirmed its condition",
                 _ => "the request may have been carried out",
             };
             ClientError::OutcomeUnknown { reason: reason.to_owned(), tried }

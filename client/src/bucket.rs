@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use starling_core::name::BucketName;
+use starling_core::quorum::Level;
 
 use crate::client::Client;
 use crate::get::Get;
@@ -16,6 +17,8 @@ use crate::put::{Delete, Put};
 pub struct Bucket {
     pub(crate) client: Client,
     pub(crate) name: BucketName,
+    /// The `pr` or `pw` with which each request begins.
+    pub(crate) primaries: Level,
 }
 
 impl Bucket {
@@ -23,7 +26,22 @@ impl Bucket {
         &self.name
     }
 
-    /// Reads a key. The result has all siblings, and the context for the next write.
+    /// The same bucket, with a [sloppy quorum](Put::sloppy) for all its gets, writes, ranges and [updates](Bucket::update).
+    /// The settings of the bucket do not change.
+    ///
+    /// ```no_run
+    /// # async fn example(carts: starling_client::Bucket) -> Result<(), starling_client::Error> {
+    /// carts.sloppy().update_siblings("alice", |cart| cart.values().flatten().copied().collect::<Vec<u8>>()).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn sloppy(&self) -> Bucket {
+        Bucket { primaries: Level::SLOPPY, ..self.clone() }
+    }
+
+    /// Reads a key. The result has all siblings, and the context for the next write. With the default quorums, it has every
+    /// write that was acknowledged before the read began, and no later read returns an older state.
     ///
     /// ```no_run
     /// # async fn example(carts: starling_client::Bucket) -> Result<(), starling_client::ClientError> {

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use starling_core::layout::Layout;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
-use starling_proto::data::{BucketsRequest, GetRequest, LocateRequest, Location, PutRequest};
+use starling_core::quorum::Level;
+use starling_proto::data::{GetRequest, LocateRequest, Location, PutRequest};
 use starling_proto::deadline_in;
 use starling_proto::network::Network;
 use starling_proto::trace::Trace;
@@ -19,7 +20,7 @@ use crate::control::ControlClient;
 use crate::error::{ClientError, Error, invalid};
 use crate::failover::Failover;
 use crate::get::Fetched;
-use crate::listing::Listing;
+use crate::listing::BucketListing;
 use crate::retry::Access;
 use crate::router::{Hedging, Reply, RequestContext, Router, Target, long_patience};
 
@@ -90,7 +91,7 @@ impl Client {
 
     /// Opens a bucket of any type. [`TypedBucket::as_bucket`](crate::datatype::TypedBucket::as_bucket) says how typed keys appear.
     pub fn bucket_named(&self, name: BucketName) -> Bucket {
-        Bucket { client: self.clone(), name }
+        Bucket { client: self.clone(), name, primaries: Level::Default }
     }
 
     /// Lists the buckets that contain keys, or tombstones that GC has not removed yet. A secure cluster shows only the
@@ -119,16 +120,9 @@ impl Client {
         self.bucket_listing(bucket_type).await.map(|listing| listing.found)
     }
 
-    /// Like [`Client::buckets_of`], and also returns whether unreachable members may have further buckets.
-    ///
-    /// # Errors
-    /// Some partition lacks a majority of its primaries.
-    pub async fn bucket_listing(&self, bucket_type: BucketType) -> Result<Listing<Vec<BucketName>>, Error> {
-        let request = self.read_request(Target::AnyNode);
-        let call = |node: Connection, context| async move {
-            node.buckets(context, BucketsRequest { bucket_type, ..BucketsRequest::default() }).await
-        };
-        self.router.call(&request, call).await.map(|reply| Listing::new(reply.answer))
+    /// Like [`Client::buckets_of`], with options. The result also says whether the list may be incomplete.
+    pub fn bucket_listing(&self, bucket_type: BucketType) -> BucketListing {
+        BucketListing::new(self.clone(), bucket_type)
     }
 
     /// Opens a connection for the administration of the node at this address, over the client's network.
@@ -204,7 +198,7 @@ impl Client {
         request
     }
 
-    fn read_request(&self, target: Target) -> RequestContext {
+    pub(crate) fn read_request(&self, target: Target) -> RequestContext {
         self.request(target, Access::Read, self.timeout)
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use starling_core::condition::ConditionNotMet;
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
-use starling_proto::data::UPGRADE_NEEDED;
+use starling_proto::data::{CONCURRENT_WRITE, TOO_FEW_PRIMARIES, UPGRADE_NEEDED};
 use starling_proto::feed::CURSOR_EXPIRED;
 use starling_proto::index::{INDEX_BUILDING, NO_SUCH_INDEX};
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
@@ -66,7 +66,8 @@ pub enum ErrorKind {
     Internal,
     /// The changes after a cursor of the feed are no longer known. Watch again with a scan.
     CursorExpired,
-    /// An increment has counted once or not at all. Repeating it may count it twice, even with the same request id.
+    /// An increment has counted once or not at all. Repeating it with its request id only confirms it. A new increment
+    /// may count twice.
     IncrementUnknown,
     /// The sum of an addition would be outside its bounds.
     OutOfBounds,
@@ -80,6 +81,8 @@ pub enum ErrorKind {
     UnresolvedSiblings,
     /// A transaction with other actions has used the name. [`Error::name_has_committed`] has its outcome.
     NameInUse,
+    /// A conditional write is stored, but so is a concurrent write. Do not repeat it: read the key, and resolve its siblings.
+    ConcurrentWrite,
 }
 
 impl ErrorKind {
@@ -102,8 +105,8 @@ impl Error {
         self.code.as_deref()
     }
 
-    /// The nearest [`ClientError`], which has the quorums, the replicas and the nodes that were tried. After
-    /// [`ErrorKind::IncrementUnknown`] or [`ErrorKind::IncrementNotReplicated`], ignore its advice to repeat the write.
+    /// The nearest [`ClientError`], which has the quorums, the replicas and the nodes that were tried. Prefer
+    /// [`Error::advice`] to its advice, which can be to repeat a write that must not be repeated.
     pub fn details(&self) -> &ClientError {
         &self.details
     }
@@ -117,7 +120,7 @@ impl Error {
     pub fn advice(&self) -> &'static str {
         match self.kind {
             ErrorKind::Unsupported => "nothing was done; upgrade the nodes",
-            ErrorKind::IncrementUnknown => "the increment may have counted, and repeating it may count it twice",
+            ErrorKind::IncrementUnknown => "the increment may have counted, and a new increment may count it twice",
             ErrorKind::IncrementNotReplicated => "the increment has counted in this region, so do not repeat it",
             ErrorKind::NameInUse if self.name_has_committed == Some(false) => {
                 "neither transaction has written anything; a new attempt needs another name"
@@ -131,7 +134,11 @@ impl Error {
             ErrorKind::LockHeld => "wait longer for the lock, or try again later",
             ErrorKind::LockLost => "stop the work that the lock protects, and acquire the lock again",
             ErrorKind::UnresolvedSiblings => "nothing was written; merge the siblings into one value",
+            ErrorKind::ConcurrentWrite => "the value is stored, but not alone; read the key, and resolve its siblings",
             _ => match self.code() {
+                Some(TOO_FEW_PRIMARIES) => {
+                    "nothing was done; try again when more primaries are up, or choose a sloppy quorum"
+                }
                 Some(PARTITION_CLOSED) => "nothing was done; `starling doctor` says how to reopen the partition",
                 Some(REQUEST_FORGOTTEN) => "the write may have happened; read the key, and check this machine's clock",
                 Some(REGIONS_NOT_MET) => {
@@ -152,6 +159,16 @@ impl Error {
             || matches!(self.code(), Some(OUT_OF_BOUNDS | NOT_A_NUMBER | LOCK_HELD | LOCK_LOST))
     }
 
+    /// Whether the node's answer leaves open that the write is stored.
+    pub(crate) fn may_have_written(&self) -> bool {
+        matches!(self.kind, ErrorKind::OutcomeUnknown | ErrorKind::ConcurrentWrite)
+    }
+
+    /// Whether a page was refused because it may lack acknowledged writes.
+    pub fn is_incomplete(&self) -> bool {
+        matches!(self.details, ClientError::Incomplete(_))
+    }
+
     pub(crate) fn with_code(details: ClientError, code: String) -> Error {
         let error = Error::from(details);
         let kind = match code.as_str() {
@@ -161,6 +178,7 @@ impl Error {
             LOCK_HELD => ErrorKind::LockHeld,
             LOCK_LOST => ErrorKind::LockLost,
             NAME_IN_USE => ErrorKind::NameInUse,
+            CONCURRENT_WRITE => ErrorKind::ConcurrentWrite,
             _ => error.kind,
         };
         Error { kind, code: Some(code), ..error }
@@ -237,7 +255,7 @@ pub enum ClientError {
     /// The nodes that were tried last are overloaded. Nothing was done. Try again after `retry_after` or later.
     #[error("the cluster is overloaded, try again in {retry_after:.0?}: {}", list(.tried))]
     Overloaded { retry_after: Duration, tried: Vec<Attempt> },
-    /// Fewer replicas answered a read than requested. Try again, or use a smaller quorum.
+    /// Fewer replicas answered a read than requested. Try again, or use a smaller or a sloppy quorum.
     #[error("read quorum not met: {}", .quorum.describe_miss(.counted, "answered"))]
     ReadQuorumNotMet { quorum: Quorum, counted: Tally, replicas: Vec<ReplicaReport> },
     /// Fewer replicas stored a write than requested. The write may or may not survive. Repeating it with the same
@@ -281,8 +299,8 @@ impl ClientError {
             }
             ClientError::Overloaded { .. } => "nothing was done; try again later, with fewer concurrent requests",
             ClientError::ReadQuorumNotMet { .. } => {
-                "nothing was done; try again when more replicas are up; unless the key is strict, you can request fewer with \
-                 `r` and `pr`"
+                "nothing was done; try again when more replicas are up; unless the key is strict, a smaller `r` or a \
+                 sloppy quorum may succeed, and may miss writes"
             }
             ClientError::WriteQuorumNotMet { .. } | ClientError::OutcomeUnknown { .. } => {
                 "the write may have happened; repeat it with the same request id"

@@ -147,7 +147,7 @@ impl Bucket {
             // regions raise this patience to half of the share.
             let patience = self.client.patience.min(share / 3);
             let client = Client { router: Arc::clone(&region.router), failover: None, patience, ..self.client.clone() };
-            let answer = send(Bucket { client, name: self.name.clone() }, share, !uncertain.is_empty());
+            let answer = send(Bucket { client, ..self.clone() }, share, !uncertain.is_empty());
             let error = match answer.await {
                 Ok(answer) => {
                     *lock(&region.lost) = None;
@@ -170,7 +170,7 @@ impl Bucket {
 
 impl RequestKind {
     fn may_be_applied(self, error: &Error) -> bool {
-        self != RequestKind::Read && matches!(error.kind(), ErrorKind::OutcomeUnknown | ErrorKind::DeadlinePassed)
+        self != RequestKind::Read && (error.may_have_written() || error.kind() == ErrorKind::DeadlinePassed)
     }
 
     /// Whether this error forbids sending the request to another region.

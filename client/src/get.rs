@@ -120,10 +120,11 @@ pub struct Get {
 impl Get {
     pub(crate) fn new(bucket: Bucket, key: Bytes) -> Get {
         let timeout = bucket.client.timeout;
-        Get { bucket, key, r: Level::Default, pr: Level::Default, wait_for_repair: false, timeout, batcher: None }
+        let pr = bucket.primaries;
+        Get { bucket, key, r: Level::Default, pr, wait_for_repair: false, timeout, batcher: None }
     }
 
-    /// How many replicas have to answer.
+    /// How many replicas have to answer. The default is the bucket's setting, or a majority.
     pub fn r(mut self, r: Level) -> Get {
         self.r = r;
         self
@@ -135,13 +136,20 @@ impl Get {
         self.r(Level::One)
     }
 
-    /// How many of the replicas that answer have to be primaries.
+    /// How many of the replicas that answer have to be primaries. The default is the bucket's setting, or all of them.
     pub fn pr(mut self, pr: Level) -> Get {
         self.pr = pr;
         self
     }
 
-    /// Waits until a quorum has stored the returned values, so that no later read returns older ones.
+    /// Lets fallbacks answer in place of primaries, like `pr(Level::SLOPPY)`. The read then succeeds while most primaries are
+    /// down, but it may miss acknowledged writes.
+    pub fn sloppy(self) -> Get {
+        self.pr(Level::SLOPPY)
+    }
+
+    /// Waits until the quorum has stored the returned values. A get that needs a majority of the primaries, as by default,
+    /// waits for that majority anyway.
     pub fn wait_for_repair(mut self, wait: bool) -> Get {
         self.wait_for_repair = wait;
         self

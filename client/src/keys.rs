@@ -19,7 +19,8 @@ use crate::router::Target;
 /// A page of a listing of keys. Set its options, and send it with `.await`.
 ///
 /// After many deletions a page can be short, or even empty, and not be the last: there are more keys as long as
-/// [`KeysPage::next`] is set. Use [`Keys::listing`] to learn whether unreachable members may have further keys.
+/// [`KeysPage::next`] is set. A page that may lack acknowledged keys fails with [`ClientError::Incomplete`]. The
+/// exceptions have the flag [`Listing::may_be_incomplete`], which [`Keys::listing`] returns.
 #[must_use = "a request is sent when it is awaited"]
 pub struct Keys {
     client: Client,
@@ -28,7 +29,7 @@ pub struct Keys {
 }
 
 impl Keys {
-    pub(crate) fn new(Bucket { client, name }: Bucket) -> Keys {
+    pub(crate) fn new(Bucket { client, name, .. }: Bucket) -> Keys {
         Keys { timeout: client.timeout, client, request: KeysRequest::new(name) }
     }
 
@@ -47,6 +48,13 @@ impl Keys {
     /// The maximum number of keys in the page, up to [`MAX_PAGE`].
     pub fn limit(mut self, limit: usize) -> Keys {
         self.request.limit = limit.min(MAX_PAGE);
+        self
+    }
+
+    /// Accepts a page that [may be incomplete](Listing::may_be_incomplete), instead of failing with
+    /// [`ClientError::Incomplete`]. Each partition still needs a majority of its primaries.
+    pub fn allow_incomplete(mut self) -> Keys {
+        self.request.options.allow_incomplete = true;
         self
     }
 

@@ -16,8 +16,11 @@
 //!
 //! The client gets the layout of the cluster from any node and sends each request to a primary of its key. If a node is
 //! down, refuses or does not answer, it tries the next one. All of this happens under one deadline per request, and a
-//! budget limits retries. Each write has a request id, so a repeated write happens once. [`Client::builder`] sets the
-//! time limits, and the [regions to fail over to](ClientBuilder::failover).
+//! budget limits retries. Each write has a request id, so a retried write applies once, or its outcome is unknown.
+//! [`Client::builder`] sets the time limits, and the [regions to fail over to](ClientBuilder::failover).
+//!
+//! By default, a request needs a majority of its key's primaries, and a read returns every acknowledged write. A
+//! [sloppy quorum](Put::sloppy) gives that up to stay available.
 //!
 //! The counters, sets and maps of [`datatype`] need no merge in the application. [`Client::strict`] offers linearizable
 //! keys, a [`transaction`] writes several of them at once, and [`Client::locks`] offers locks.
@@ -133,7 +136,7 @@ pub use control::ControlClient;
 pub use error::{Attempt, ClientError, Error, ErrorKind};
 pub use get::{Fetched, Get};
 pub use keys::Keys;
-pub use listing::Listing;
+pub use listing::{BucketListing, Listing};
 pub use locks::{Acquire, LockGuard, LockState, Locks};
 pub use many::{DEFAULT_BULK_CONCURRENCY, DEFAULT_CONCURRENCY, KeyedRequest, Many};
 pub use put::{Delete, MAX_PAYLOAD_BYTES, Put, Stored, new_request_id};

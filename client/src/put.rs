@@ -121,7 +121,7 @@ struct PendingWrite {
     ttl: Ttl,
     context: Option<Context>,
     condition: Option<Condition>,
-    /// The id of a strict write has a date, so it is made as late as possible.
+    /// The id has a date, so it is made as late as possible.
     request: OnceLock<RequestId>,
     w: Level,
     pw: Level,
@@ -133,20 +133,19 @@ struct PendingWrite {
 
 impl PendingWrite {
     fn new(bucket: Bucket, key: Bytes, value: Value) -> PendingWrite {
-        let is_dated = bucket.name.properties().dates_requests();
         PendingWrite {
             timeout: bucket.client.timeout,
+            pw: bucket.primaries,
             bucket,
             key,
             value,
             ttl: Ttl::BucketDefault,
             context: None,
             condition: None,
-            request: if is_dated { OnceLock::new() } else { RequestId(rand::random()).into() },
+            request: OnceLock::new(),
             w: Level::Default,
-            pw: Level::Default,
             r: Level::Default,
-            options: PutOptions { first_attempt: is_dated, ..PutOptions::default() },
+            options: PutOptions { first_attempt: true, ..PutOptions::default() },
             batcher: None,
         }
     }
@@ -166,7 +165,9 @@ impl PendingWrite {
         context.hedging = Hedging::movable_if(put.is_movable(), put.value.size());
         let call = move |node: Connection, context, kind: AttemptKind| {
             let mut put = put.clone();
-            put.options.is_retry |= kind != AttemptKind::First;
+            if kind != AttemptKind::First {
+                mark_retry(&mut put.options);
+            }
             put.options.receipt_only = kind == AttemptKind::ReceiptOnly;
             async move { node.put(context, put).await }
         };
@@ -184,9 +185,12 @@ impl PendingWrite {
         let may_add = self.bucket.name.properties().has_entries() && self.value != Value::Tombstone;
         let kind = if may_add { RequestKind::Increment } else { RequestKind::Write };
         let (bucket, timeout) = (self.bucket.clone(), self.timeout);
+        let request = self.request_id();
         let send = move |bucket: Bucket, timeout: Duration, is_retry: bool| {
-            let mut write = PendingWrite { bucket, timeout, ..self.clone() };
-            write.options.is_retry = is_retry;
+            let mut write = PendingWrite { bucket, timeout, request: request.into(), ..self.clone() };
+            if is_retry {
+                mark_retry(&mut write.options);
+            }
             match batcher.clone() {
                 Some(batcher) => write.send_through(batcher).boxed(),
                 None => write.send().boxed(),
@@ -207,11 +211,18 @@ impl PendingWrite {
     }
 }
 
-/// A dated id for one write, for [`Put::request`]. Save it before the write, so that you can repeat the write after a crash.
+/// A dated id for one write, for [`Put::request`]. A write with this id always counts as a repetition, so prefer
+/// [`Put::request_id`] for a new write.
 ///
-/// Make the id just before the write, because a strict key refuses an id that is older than its receipts.
+/// Make the id just before the write, because a key refuses a repetition that is older than the writes that it remembers.
 pub fn new_request_id() -> RequestId {
     RequestId::dated(WallTime(0).after(UNIX_EPOCH.elapsed().unwrap_or_default()), rand::random())
+}
+
+/// Says that another attempt may have been applied, or may still be under way.
+pub(crate) fn mark_retry(options: &mut PutOptions) {
+    options.first_attempt = false;
+    options.is_retry = true;
 }
 
 async fn send_strict(client: Client, put: PutRequest, timeout: Duration) -> Result<Stored, Error> {
@@ -259,16 +270,24 @@ macro_rules! write_options {
                 self
             }
 
-            /// How many replicas have to sync the write. Fallbacks count.
+            /// How many replicas have to sync the write. The default is the bucket's setting, or a majority.
             pub fn w(mut self, w: Level) -> $name {
                 self.0.w = w;
                 self
             }
 
-            /// How many of the replicas that sync the write have to be primaries.
+            /// How many of the replicas that sync the write have to be primaries. The default is the bucket's setting, or
+            /// all of them. If too few primaries are up, the error has the [code](Error::code) `too_few_primaries`.
             pub fn pw(mut self, pw: Level) -> $name {
                 self.0.pw = pw;
                 self
+            }
+
+            /// Lets fallbacks take the place of primaries, like `pw(Level::SLOPPY)`. The write then succeeds while most
+            /// primaries are down. But reads may miss it until it is handed off, and concurrent conditional writes can all
+            /// succeed.
+            pub fn sloppy(self) -> $name {
+                self.pw(Level::SLOPPY)
             }
 
             /// How many regions must have the write durably, including the region that takes it. The default is 1.
@@ -280,14 +299,28 @@ macro_rules! write_options {
                 self
             }
 
-            /// Sets the id of this write, which is random by default. To repeat an earlier write safely, use its id.
-            pub fn request(mut self, request: RequestId) -> $name {
+            /// Sets the id of this write. To repeat an earlier write safely, use its id.
+            ///
+            /// The ids that the client makes are [dated](RequestId::dated). If the key cannot tell whether it has applied
+            /// such an id, nothing is written, and the error has the [code](Error::code) `request_forgotten`. An undated id
+            /// of your own is never refused, and the key keeps a receipt of it.
+            pub fn request(self, request: RequestId) -> $name {
+                let mut write = self.request_without_receipt(request);
+                write.0.options.keeps_receipt = request.date().is_none();
+                write
+            }
+
+            /// Like [`request`](Self::request), but the key keeps no receipt of an undated id. It recognises a repetition
+            /// only until it has had several more writes. This suits bulk loads, because a receipt enlarges its key.
+            pub fn request_without_receipt(mut self, request: RequestId) -> $name {
                 self.0.request = request.into();
                 self.0.options.first_attempt = false;
+                self.0.options.keeps_receipt = false;
                 self
             }
 
-            /// The id of this write. Keep it if you want to repeat the write later.
+            /// The id of this write. Save it before you send the write, so that you can [repeat](Self::request) the write
+            /// after a failure or a crash. The id is dated by the first call, and the write remains a first attempt.
             pub fn request_id(&self) -> RequestId {
                 self.0.request_id()
             }
@@ -415,17 +448,18 @@ impl Put {
     /// Writes only if the key has no value: it was never written, was deleted, or has expired. Otherwise the result is
     /// [`ClientError::ConditionNotMet`], and nothing is written.
     ///
-    /// In a [strict bucket](Client::strict), the condition is exact. In a plain bucket, only one of several concurrent writers
-    /// succeeds as long as all nodes agree on the first reachable primary of the key. Otherwise more than one can
-    /// succeed, and their values become siblings ([`Stored::siblings`]). [`starling_core::condition`] has the details.
+    /// Of several concurrent writers, at most one succeeds. During a failure, a loser in a plain bucket may already be
+    /// stored as a sibling. [`Put::send`] then returns [`ErrorKind::ConcurrentWrite`](crate::ErrorKind::ConcurrentWrite).
+    /// A [strict bucket](Client::strict) never stores a loser. With a [sloppy quorum](Put::sloppy) or `w` = 1, several
+    /// writers can succeed. [`starling_core::condition`] has the details.
     ///
     /// ```no_run
-    /// # async fn example(names: starling_client::Bucket) -> Result<(), starling_client::ClientError> {
-    /// use starling_client::ClientError;
-    /// match names.put("alice", "user 17").if_absent().await {
-    ///     Ok(stored) if stored.siblings() == 1 => println!("the name is ours"),
-    ///     Ok(_) => println!("another client has it too: read both, and decide"),
-    ///     Err(ClientError::ConditionNotMet(_)) => println!("the name is taken"),
+    /// # async fn example(names: starling_client::Bucket) -> Result<(), starling_client::Error> {
+    /// use starling_client::ErrorKind;
+    /// match names.put("alice", "user 17").if_absent().send().await {
+    ///     Ok(_) => println!("the name is ours"),
+    ///     Err(error) if error.kind() == ErrorKind::ConditionNotMet => println!("the name is taken"),
+    ///     Err(error) if error.kind() == ErrorKind::ConcurrentWrite => println!("read the siblings, and remove ours"),
     ///     Err(error) => return Err(error),
     /// }
     /// # Ok(())
@@ -437,8 +471,8 @@ impl Put {
     }
 
     /// Writes only if nobody has written the key since the read with this context; without a context, only if the key
-    /// was never written. Otherwise the result is [`ClientError::ConditionNotMet`], and nothing is written. The limits
-    /// of [`Put::if_absent`] apply here too.
+    /// was never written. Otherwise the result is [`ClientError::ConditionNotMet`], and nothing is written. Concurrent
+    /// writers are judged as for [`Put::if_absent`].
     pub fn if_unchanged(mut self, context: impl Into<Option<Context>>) -> Put {
         (self.0.context, self.0.condition) = (context.into(), Some(Condition::Unchanged));
         self

@@ -68,7 +68,7 @@ impl Bucket {
     pub fn range(&self, group: impl Into<Bytes>) -> Range {
         let range = GroupRange { group: group.into(), ..GroupRange::default() };
         let contents = RangeContents::Entries { values: true, contexts: true };
-        let request = RangeRequest { contents, ..RangeRequest::new(self.name.clone(), range) };
+        let request = RangeRequest { contents, pr: self.primaries, ..RangeRequest::new(self.name.clone(), range) };
         Range {
             bucket: self.clone(),
             request,
@@ -181,21 +181,31 @@ impl Range {
         self
     }
 
-    /// How many replicas have to answer. Only primaries count. In a strict bucket, 1 makes a
-    /// [stale read](crate::Get::stale).
+    /// How many replicas have to answer. In a strict bucket, 1 makes a [stale read](crate::Get::stale).
     pub fn r(mut self, r: Level) -> Range {
         self.request.r = r;
         self
     }
 
-    /// How many primaries have to answer.
+    /// See [`Get::pr`](crate::Get::pr).
     pub fn pr(mut self, pr: Level) -> Range {
         self.request.pr = pr;
         self
     }
 
-    /// Asks every member, and not only a quorum. The range then has every key that was acknowledged at the bucket's default
-    /// write quorum, or says that it [may be incomplete](Page::may_be_incomplete). A [delete](Range::delete) always does this.
+    /// See [`Get::sloppy`](crate::Get::sloppy).
+    pub fn sloppy(self) -> Range {
+        self.pr(Level::SLOPPY)
+    }
+
+    /// For a [complete](Range::complete) range: see [`Keys::allow_incomplete`](crate::Keys::allow_incomplete).
+    pub fn allow_incomplete(mut self) -> Range {
+        self.request.options.allow_incomplete = true;
+        self
+    }
+
+    /// Also asks the fallbacks that may hold sloppy writes. The range then has every key that was acknowledged at the bucket's
+    /// write quorum, or it fails, or it [may be incomplete](Page::may_be_incomplete). A [delete](Range::delete) always does this.
     pub fn complete(mut self) -> Range {
         self.request.options.complete = true;
         self

@@ -10,7 +10,9 @@
 //! - **Silent connections.** A firewall that drops one connection often drops the others too. So after an unanswered
 //!   attempt, the next attempt is also sent over a new connection if the existing connection stays silent for a moment.
 //! - **Missed quorums.** Another node would most likely ask the same replicas. So only one other node is tried, after a pause that
-//!   gives the replicas time to recover.
+//!   gives the replicas time to recover. That node is on the other side of a possible network partition.
+//! - **Too few primaries.** A node that is cut off refuses a write at once, so all other nodes are tried, for free. If all
+//!   nodes that can be reached refuse, the request ends.
 //! - **Limits.** All attempts share one deadline. Retries draw on a [`RetryBudget`] that requests pay into, so that
 //!   retries cannot keep an overloaded cluster down. A retry after a refused connection is free: the attempt put no
 //!   load on any node, and with half of the nodes down most requests need such a retry.
@@ -24,9 +26,10 @@ use std::time::{Duration, Instant};
 
 use starling_core::backoff::Backoff;
 use starling_core::fault::{self, Fault};
+use starling_proto::data::TOO_FEW_PRIMARIES;
 
 use crate::attempt::AttemptError;
-use crate::error::{Attempt, ClientError, Error, ErrorKind};
+use crate::error::{Attempt, ClientError, Error};
 use crate::failover::Health;
 
 /// The pauses between rounds of attempts.
@@ -106,6 +109,8 @@ enum Limit {
     Budget,
     /// All nodes report faults of their own.
     Faults,
+    /// All nodes that can be reached lack primaries.
+    Primaries,
 }
 
 impl Limit {
@@ -115,6 +120,7 @@ impl Limit {
             Limit::Deadline => "there was no time for another",
             Limit::Budget => "too many recent requests failed to allow another",
             Limit::Faults => "all nodes report faults",
+            Limit::Primaries => "too few primaries are up for another",
         };
         format!("an attempt was not answered, and {no_retry}")
     }
@@ -164,6 +170,9 @@ struct Round {
     single_node: bool,
     /// Another round may succeed.
     can_recover: bool,
+    /// A node could not be reached. Another round may succeed, unless the other nodes lack primaries.
+    has_unreachable_node: bool,
+    lacks_primaries: bool,
     missed_quorum: bool,
     /// The time after which the first overloaded node accepts requests again.
     free_after: Option<Duration>,
@@ -204,8 +213,7 @@ impl Retry {
             // Without any node, wait for a layout that has one.
             can_recover: addresses.is_empty(),
             waiting: addresses.into(),
-            missed_quorum: false,
-            free_after: None,
+            ..Round::default()
         };
     }
 
@@ -234,6 +242,11 @@ impl Retry {
     /// The number of attempts so far that may have been carried out although they did not succeed.
     pub fn uncertain(&self) -> u32 {
         self.uncertain
+    }
+
+    /// The nodes that have missed a quorum.
+    pub fn missed_by(&self) -> &[String] {
+        &self.missed_by
     }
 
     /// The nodes that this round has not tried yet, the best one first.
@@ -282,7 +295,12 @@ impl Retry {
         self.overloaded = None;
         self.is_costly = error.is_costly();
         match error {
-            AttemptError::Unreachable(reason) | AttemptError::NotDone(reason) => self.can_retry(address, reason),
+            AttemptError::Unreachable(reason) => {
+                self.round.has_unreachable_node = true;
+                self.tried.push(Attempt { address, reason });
+            }
+            AttemptError::NotDone(reason) => self.can_retry(address, reason),
+            AttemptError::TooFewPrimaries(reason) => self.lack_primaries(Attempt { address, reason }),
             AttemptError::NotServing(reason) => {
                 // Only the next node of this round is free, so the budget still limits the rounds.
                 self.is_costly = self.round.waiting.is_empty();
@@ -313,7 +331,7 @@ impl Retry {
             }
             AttemptError::LoginEnded(error) => self.refuse(error.into()),
             AttemptError::Final(error) => {
-                self.uncertain += u32::from(error.kind() == ErrorKind::OutcomeUnknown);
+                self.uncertain += u32::from(error.may_have_written());
                 self.refuse(error);
             }
         }
@@ -335,7 +353,10 @@ impl Retry {
     }
 
     fn pause(&mut self, now: Instant, jitter: f64) -> Step {
-        if !self.round.can_recover {
+        if !self.round.can_recover && self.round.lacks_primaries {
+            return Step::GiveUp(self.give_up(Limit::Primaries));
+        }
+        if !self.round.can_recover && !self.round.has_unreachable_node {
             return Step::GiveUp(self.give_up(Limit::Faults));
         }
         // Wait 1 to 2 times as long as the node asked, so that no client retries too early, and not all retry at once.
@@ -356,6 +377,14 @@ impl Retry {
     fn note_fault(&mut self, address: String, error: Error) {
         self.tried.push(Attempt { address, reason: reason_of(error.details()) });
         self.fault = Some(error);
+    }
+
+    fn lack_primaries(&mut self, attempt: Attempt) {
+        self.health = self.health.or(Some(Health::MissedQuorum));
+        self.round.lacks_primaries = true;
+        let details = ClientError::Unavailable { tried: vec![attempt.clone()] };
+        self.fault = Some(Error::with_code(details, TOO_FEW_PRIMARIES.to_owned()));
+        self.tried.push(attempt);
     }
 
     fn refuse(&mut self, error: Error) {
@@ -381,7 +410,7 @@ impl Retry {
     fn outcome_of(&mut self, error: Error) -> Error {
         match self.access {
             Access::StrictWrite if error.is_verdict() => error,
-            Access::Write | Access::StrictWrite if self.uncertain > 0 && error.kind() != ErrorKind::OutcomeUnknown => {
+            Access::Write | Access::StrictWrite if self.uncertain > 0 && !error.may_have_written() => {
                 let tried = std::mem::take(&mut self.tried);
                 let reason = format!("an attempt was not answered, and its repetition was refused ({error})");
                 let missed_quorum = self.missed_quorum.take().filter(may_have_written);
@@ -406,7 +435,7 @@ impl Retry {
                 ClientError::Overloaded { retry_after, tried }
             }
             (_, Limit::Budget, _, None) => ClientError::RetriesSpent { tried },
-            (_, Limit::Deadline | Limit::Faults, _, None) => ClientError::Unavailable { tried },
+            (_, Limit::Deadline | Limit::Faults | Limit::Primaries, _, None) => ClientError::Unavailable { tried },
         };
         error.into()
     }

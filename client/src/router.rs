@@ -5,11 +5,12 @@
 //! failed, and `recovery.rs` finds out when a node is back. `retry.rs` decides when another node is tried and when the
 //! request fails. Requests that are safe to repeat also go to a second node if the first one is late (`hedge.rs`).
 //! `refresh.rs` keeps the map of the cluster up to date, and `bulk/` sends many requests in one call. While the members
-//! cannot be reached, requests go to the seeds (`seeds.rs`).
+//! cannot be reached, requests go to the seeds (`seeds.rs`). `cut_off.rs` leads requests away from a zone that is cut off.
 //!
 //! Rare steps are boxed, because the future of each request is as large as its largest step.
 
 pub(crate) mod bulk;
+mod cut_off;
 mod distance;
 mod health;
 mod hedge;
@@ -273,7 +274,10 @@ impl Router {
                 }
             };
             match result {
-                Ok(answer) => return Ok(Reply { answer, via: address, uncertain: retry.uncertain() }),
+                Ok(answer) => {
+                    self.avoid_cut_off_nodes(&retry, &address);
+                    return Ok(Reply { answer, via: address, uncertain: retry.uncertain() });
+                }
                 Err(error) => {
                     // Any node can coordinate a read, and a dial of a frozen node could use up the remaining time.
                     if request.access == Access::Read && matches!(error, AttemptError::Unknown(_)) {

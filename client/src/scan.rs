@@ -4,8 +4,8 @@
 //! [`Scan::pages`] return the entries in this *storage order*. [`Scan::ordered`] merges the partitions in the client, and
 //! returns the entries by ascending key.
 //!
-//! A scan is not a snapshot. It shows every write that a majority had acknowledged before the scan began, and it shows
-//! each key at most once. The exception is a page that says that it [may be incomplete](Page::may_be_incomplete).
+//! A scan is not a snapshot. It shows each key at most once. It shows every write that was acknowledged before the scan
+//! began, or it fails. The exception is a page that says that it [may be incomplete](Page::may_be_incomplete).
 
 mod cursor;
 mod merge;
@@ -135,6 +135,12 @@ impl Scan {
     /// The maximum number of entries in a page, from 1 to [`MAX_SCAN_KEYS`].
     pub fn limit(mut self, limit: usize) -> Scan {
         self.request.limit = limit.clamp(1, MAX_SCAN_KEYS);
+        self
+    }
+
+    /// See [`Keys::allow_incomplete`](crate::Keys::allow_incomplete).
+    pub fn allow_incomplete(mut self) -> Scan {
+        self.request.options.allow_incomplete = true;
         self
     }
 

@@ -17,14 +17,14 @@ impl Bucket {
     /// Replaces the value of a key with the result of `change`, and keeps its metadata and expiry time. If another
     /// client writes in between, `change` is called again with the new value.
     ///
-    /// In a [strict bucket](crate::Client::strict), at most one result of `change` is stored. A plain bucket has the limits
-    /// of [`Put::if_absent`](crate::Put::if_absent): during a failure, concurrent updates can all succeed. Their values
-    /// become siblings, or the latest value wins if the bucket is last-write-wins.
+    /// Of the updates that have read the same value, at most one succeeds, as with [`Put::if_absent`](crate::Put::if_absent).
+    /// For a sloppy quorum, call this method on [`Bucket::sloppy`].
     ///
     /// # Errors
     /// [`ErrorKind::UnresolvedSiblings`] if the key has several values; [`Bucket::update_siblings`] can merge them.
-    /// [`ErrorKind::ConditionNotMet`] if other writers were faster until the client's timeout. [`ErrorKind::Invalid`] for
-    /// counters, sets, maps and locks. Otherwise the errors of a get and a put.
+    /// [`ErrorKind::ConditionNotMet`] if other writers were faster until the client's timeout. [`ErrorKind::ConcurrentWrite`]
+    /// if the result is stored beside that of another writer, so that calling `change` again would apply it twice.
+    /// [`ErrorKind::Invalid`] for counters, sets, maps and locks. Otherwise the errors of a get and a put.
     pub async fn update<V: Into<Bytes>>(
         &self,
         key: impl Into<Bytes>,

@@ -40,6 +40,11 @@ impl<T> TypedGet<T> {
         TypedGet::new(self.0.pr(pr))
     }
 
+    /// See [`Get::sloppy`].
+    pub fn sloppy(self) -> TypedGet<T> {
+        TypedGet::new(self.0.sloppy())
+    }
+
     /// See [`Get::wait_for_repair`].
     pub fn wait_for_repair(self, wait: bool) -> TypedGet<T> {
         TypedGet::new(self.0.wait_for_repair(wait))

@@ -86,6 +86,11 @@ impl<T> TypedUpdate<T> {
         TypedUpdate { put: self.put.pw(pw), ..self }
     }
 
+    /// See [`Put::sloppy`].
+    pub fn sloppy(self) -> TypedUpdate<T> {
+        TypedUpdate { put: self.put.sloppy(), ..self }
+    }
+
     /// See [`Put::regions`]. If too few regions confirm an increment, the error is
     /// [`ErrorKind::IncrementNotReplicated`](crate::ErrorKind::IncrementNotReplicated).
     pub fn regions(self, regions: u8) -> TypedUpdate<T> {
@@ -107,7 +112,9 @@ impl<T> TypedUpdate<T> {
         self.put.request_id()
     }
 
-    /// Repeats an update whose outcome is unknown. This is safe only without increments, which may count twice.
+    /// Repeats an update whose outcome is unknown, like [`Put::request`]. An increment with a dated id is only confirmed:
+    /// it succeeds if the earlier attempt has counted, and has the [code](Error::code) `request_forgotten` otherwise. So to
+    /// save the id of a new increment, use [`request_id`](Self::request_id).
     pub fn request(self, id: RequestId) -> TypedUpdate<T> {
         TypedUpdate { put: self.put.request(id), ..self }
     }
@@ -198,8 +205,10 @@ fn send_with_failover(
     timeout: Duration,
 ) -> BoxFuture<'static, Result<Stored, Error>> {
     let kind = if has_increments { RequestKind::Increment } else { RequestKind::Write };
-    let send = move |bucket: Bucket, timeout: Duration, _is_retry| {
-        send_in_region(bucket.client, put.clone(), has_increments, timeout)
+    let send = move |bucket: Bucket, timeout: Duration, is_retry: bool| {
+        let mut put = put.clone();
+        put.options.first_attempt &= !is_retry;
+        send_in_region(bucket.client, put, has_increments, timeout)
     };
     bucket.fail_over(kind, timeout, send).map_ok(|(stored, uncertain)| stored.after_uncertain(uncertain)).boxed()
 }
@@ -218,6 +227,7 @@ async fn send_in_region(
     }
     let call = move |node: Connection, context, kind: AttemptKind| {
         let mut put = put.clone();
+        put.options.first_attempt &= kind == AttemptKind::First;
         let may_have_counted = has_increments && kind != AttemptKind::First;
         put.options.update = Some(if may_have_counted { UpdateAttempt::Confirm } else { UpdateAttempt::Apply });
         async move { node.put(context, put).await }

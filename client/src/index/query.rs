@@ -9,7 +9,7 @@ use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use starling_core::index::{Scalar, TermRange};
 use starling_core::range::Direction;
 use starling_proto::data::PAGE_TIME;
-use starling_proto::index::{QueryPage, QueryRequest};
+use starling_proto::index::{QueryOptions, QueryPage, QueryRequest};
 use starling_proto::range::RangeContents;
 
 use crate::connection::Connection;
@@ -29,6 +29,7 @@ impl Bucket {
             limit: usize::MAX,
             contents: RangeContents::Entries { values: true, contexts: true },
             needs_contexts: false,
+            options: QueryOptions::default(),
             timeout: self.client.timeout,
         }
     }
@@ -47,6 +48,7 @@ pub struct Query {
     limit: usize,
     contents: RangeContents,
     needs_contexts: bool,
+    options: QueryOptions,
     timeout: Duration,
 }
 
@@ -139,6 +141,12 @@ impl Query {
         }
     }
 
+    /// See [`Keys::allow_incomplete`](crate::Keys::allow_incomplete).
+    pub fn allow_incomplete(mut self) -> Query {
+        self.options.allow_incomplete = true;
+        self
+    }
+
     /// The time limit of each page, including retries.
     pub fn timeout(self, timeout: Duration) -> Query {
         Query { timeout, ..self }
@@ -194,7 +202,8 @@ impl Query {
         }
         let first =
             QueryRequest::new(self.bucket.name.clone(), self.index.parse().map_err(invalid)?, self.range.clone());
-        let request = &QueryRequest { limit: self.limit, contents: self.contents, ..first };
+        let request =
+            &QueryRequest { limit: self.limit, contents: self.contents, options: self.options.clone(), ..first };
         let mut context = client.request(Target::AnyNode, Access::Read, timeout);
         context.patience = context.patience.max(PAGE_TIME * 3 / 2);
         context.hedging = Hedging::movable_if(self.limit <= SHORT_RANGE, 0);

@@ -110,8 +110,9 @@ impl Router {
         retry.try_last(&other);
         let end_of_patience = || request.deadline.min(Instant::now() + request.patience);
         let live_since = plan.live_since.or_else(|| self.doubt_after(address, began));
+        let hedge = attempt(Plan { address: other, until: end_of_patience(), kind: AttemptKind::Retry, live_since });
         let hedge =
-            Box::pin(attempt(Plan { address: other, until: end_of_patience(), kind: AttemptKind::Retry, live_since }));
+            Box::pin(hedge.map(|ended| Ended { result: ended.result.map_err(AttemptError::of_hedge), ..ended }));
         let receipt = Box::pin(async {
             lock(&self.nodes).debt.note_hedge();
             let receipt = Plan { until: end_of_patience(), kind: AttemptKind::ReceiptOnly, ..plan.clone() };

@@ -24,6 +24,9 @@ impl Router {
         let seeds =
             if is_unreachable && !matches!(target, Target::Node(_)) { self.fallback_seeds() } else { Vec::new() };
         let is_seed = seeds.contains(&address);
+        if matches!(target, Target::AnyNode) && lock(&self.nodes).is_unreachable(&address) {
+            self.try_other_zones_first(retry, &address);
+        }
         retry.failed(address, error);
         if let Some(seed) = seeds.into_iter().next().filter(|_| !is_seed) {
             retry.fall_back_to(seed);

@@ -167,7 +167,12 @@ impl Router {
         let unreached_primaries = self.unreached_primaries(&error);
         let (mut error, avoid_for) = classify(error, address);
         if let AttemptError::MissedQuorum { unreached, .. } = &mut error {
-            *unreached = unreached_primaries;
+            *unreached =
+                if unreached_primaries.is_empty() { self.in_other_zones(address) } else { unreached_primaries };
+            if avoid_for.is_none() {
+                lock(&self.nodes).missed_quorum(address);
+                return error;
+            }
         }
         self.note_refusal(address, avoid_for);
         error

@@ -214,11 +214,13 @@ fn layout_in_order(cluster: ClusterId, names: &[char], key: &ObjectKey) -> Layou
 }
 
 fn attempt_of(node: char, put: &PutRequest) -> Attempt {
-    let is_marked = match put.options.update {
-        Some(update) => update == UpdateAttempt::Confirm,
-        None if put.key.bucket().properties().dates_requests() => !put.options.first_attempt,
-        None => put.options.is_retry,
-    };
+    assert!(put.request_id.date().is_some() && !put.options.keeps_receipt, "{put:?}");
+    let is_marked = put.is_marked();
+    if let Some(update) = put.options.update {
+        assert_eq!(update == UpdateAttempt::Confirm, is_marked, "{put:?}");
+    } else if !put.key.bucket().properties().dates_requests() {
+        assert_eq!(put.options.is_retry, is_marked, "{put:?}");
+    }
     Attempt { node, id: Some(put.request_id), is_marked }
 }
 

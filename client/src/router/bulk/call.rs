@@ -16,6 +16,7 @@ use super::entry::Entry;
 use super::window::Signal;
 use crate::attempt::AttemptError;
 use crate::connection::Connection;
+use crate::put::mark_retry;
 use crate::retry::Access;
 use crate::router::{Hedging, RequestContext, Target};
 
@@ -39,7 +40,7 @@ pub(super) trait BulkRequest: Clone + Send + Sync + 'static {
     }
     /// Records that a node may get another copy of this request.
     fn mark_repeated(&mut self) {}
-    /// Records that an earlier attempt may still be under way.
+    /// Records that an earlier attempt may have been applied, or may still be under way.
     fn mark_retry(&mut self) {}
     /// The bytes of the key, the value and the context.
     fn bytes(&self) -> usize;
@@ -76,7 +77,7 @@ impl BulkRequest for PutRequest {
     }
 
     fn mark_retry(&mut self) {
-        self.options.is_retry = true;
+        mark_retry(&mut self.options);
     }
 
     fn bytes(&self) -> usize {

@@ -83,7 +83,7 @@ impl<Q: BulkRequest> Entry<Q> {
 
     /// Records the failure of the attempt that began at `began`.
     pub fn failed(&mut self, address: &str, began: Instant, error: AttemptError, allowance: RetryBudget) {
-        if !matches!(error, AttemptError::Unreachable(_)) {
+        if self.request.is_dated_strict_write() && !matches!(error, AttemptError::Unreachable(_)) {
             self.request.mark_repeated();
         }
         if error.may_have_written() {
@@ -119,6 +119,9 @@ impl<Q: BulkRequest> Entry<Q> {
     }
 
     pub fn succeed(self, answer: Q::Reply, via: &str) {
+        if let Some(retrying) = &self.retrying {
+            self.client.router.avoid_cut_off_nodes(&retrying.retry, via);
+        }
         let uncertain = self.retrying.map_or(0, |retrying| retrying.retry.uncertain());
         drop(self.answer.send(Ok(Reply { answer, via: via.to_owned(), uncertain })));
     }

@@ -30,6 +30,13 @@ impl Nodes {
         self.record(address).avoided = None;
     }
 
+    /// The node has answered. But if it was on trial, it has not passed, because it may still be cut off.
+    pub fn missed_quorum(&mut self, address: &str) {
+        if self.is_unreachable(address) {
+            self.answered(address);
+        }
+    }
+
     /// Records that the node has answered a probe. A request still has to test the node, because its disk may hang.
     /// The node stays avoided while pings measure its distance. Otherwise requests would take it for a near node.
     pub fn probed(&mut self, address: &str, now: Instant) {
