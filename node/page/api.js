@@ -5,6 +5,10 @@ import { CHECK, Misunderstood, checkOf, verifyBody, verifyHeaders } from "./chec
 
 /** Longer than a survey that waits for a silent node. */
 const TIMEOUT_MS = 15_000;
+/** The header Date is rounded down to seconds, so it cannot show a smaller error of the browser's clock. */
+const MIN_CLOCK_ERROR_MS = 2000;
+
+let clockError = 0;
 
 /** The node did not answer at all. */
 export class Unreachable extends Error {}
@@ -22,6 +26,9 @@ export class Refused extends Error {
 
 export const url = (path, parameters = {}) => [path, toQuery(parameters)].filter(Boolean).join("?");
 
+/** The time in Unix milliseconds. It follows the node's clock if the browser's clock is wrong. */
+export const nodeTime = () => Date.now() - (Math.abs(clockError) > MIN_CLOCK_ERROR_MS ? clockError : 0);
+
 /**
  * Returns `{response, headers}` if the node has answered with a status in `expected`. These headers are the node's:
  * they lack a Content-Encoding that a proxy has added.
@@ -32,6 +39,7 @@ export async function request(target, { expected = [200], timeout = TIMEOUT_MS, 
   sent.set(CHECK, checkOf(target, sent));
   const init = { ...options, headers: sent, signal, cache: "no-store", redirect: "manual" };
   const response = await received(fetch(target, init));
+  clockError = Date.now() - Date.parse(response.headers.get("date") ?? "") || 0;
   const { status } = response;
   const kind = response.headers.get("x-starling-error");
   if (expected.includes(status) && kind === (status === 404 ? "not_found" : null)) {

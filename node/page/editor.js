@@ -6,7 +6,6 @@ import { byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
 import { parseItem } from "./item-text.js";
 import { isJson } from "./json.js";
-import { newRequestId } from "./objects.js";
 import { fromEditor, textOf, toEditor, whyNotEditable } from "./value-text.js";
 
 /** @typedef {import("./value-text.js").Sibling} Sibling */
@@ -17,7 +16,7 @@ import { fromEditor, textOf, toEditor, whyNotEditable } from "./value-text.js";
  * @property {Sibling} [sibling] The value that stays, or that gives the edited text its metadata.
  * @property {boolean} [isDelete] The user has pressed Delete.
  * @property {boolean} [isEdited] The user has typed into the text area.
- * @property {string} requestId It changes with the content, so that only a true repetition is deduplicated.
+ * @property {string} [requestId] The id of an attempt to write this content, if that attempt may have been applied.
  */
 
 const text = /** @type {HTMLTextAreaElement} */ (byId("edited"));
@@ -37,7 +36,7 @@ export function openDraft(sibling, previous) {
   if (!isEdited) text.value = sibling ? toEditor(sibling) : "";
   if (!previous) [contentType.value, ttl.value] = ["", ""];
   if (!previous || isEdited) details.open = isEdited;
-  return { sibling, isEdited, requestId: newRequestId() };
+  return { sibling, isEdited };
 }
 
 /**
@@ -62,11 +61,11 @@ export const deletes = ({ isDelete, sibling }) => Boolean(isDelete || (sibling &
  * @param {Draft} draft
  */
 export function valueOf(draft) {
-  const { sibling, requestId } = draft;
+  const { sibling } = draft;
   const bytes = sibling && !usesText(draft) ? sibling.bytes : fromEditor(text.value, sibling);
   const hasMetadata = sibling && !sibling.item;
   const headers = hasMetadata ? sibling.headers : new Headers({ "content-type": contentTypeOf(draft) });
-  return { bytes, headers, requestId, ttl: ttl.value.trim() };
+  return { bytes, headers, ttl: ttl.value.trim() };
 }
 
 /**

@@ -8,6 +8,7 @@ import { prefixesFor } from "./key-parts.js";
 import { may } from "./login.js";
 import { isRange, keyOfCursor, rangeUrl, storedRange } from "./range.js";
 import { rowOf } from "./rows.js";
+import { quorumOf } from "./sloppy.js";
 import { keySchemaOf } from "./tables.js";
 
 /** @typedef {import("./range.js").Route & {bucket: string}} Route */
@@ -63,7 +64,8 @@ async function keyPage(route, signal) {
   /** @param {object} key */
   const orderOf = (key) => toByteString(fromJson(key));
   for (const { prefix, isWhole } of searchesOf(route)) {
-    const page = await load(url("v1/keys", { type, bucket, prefix, after, limit: PAGE_SIZE }), { signal });
+    const parameters = { type, bucket, prefix, after, limit: PAGE_SIZE, allow_incomplete: true };
+    const page = await load(url("v1/keys", parameters), { signal });
     /** @param {object} key */
     const isAsked = (key) => orderOf(key) === toByteString(prefix);
     pages.push(isWhole ? { ...page, keys: page.keys.filter(isAsked), next: null } : page);
@@ -102,8 +104,9 @@ function searchesOf(route) {
 async function withValues({ type, bucket }, keys, signal) {
   if (keys.length === 0) return [];
   const options = { method: "POST", headers: { "content-type": "application/json" }, signal };
-  const answer = await load(url("v1/get-many", { type, bucket }), { ...options, body: JSON.stringify({ keys }) }).catch(
-    (error) => (error instanceof Refused ? { results: [], error } : Promise.reject(error)),
+  const target = url("v1/get-many", { type, bucket, ...quorumOf({ type }) });
+  const answer = await load(target, { ...options, body: JSON.stringify({ keys }) }).catch((error) =>
+    error instanceof Refused ? { results: [], error } : Promise.reject(error),
   );
   const error = answer.error ?? { message: "not loaded, because the values of this page are large" };
   return keys.map((key, index) => answer.results[index] ?? { key, error });

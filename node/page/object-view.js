@@ -13,7 +13,7 @@ import { realKey } from "./item-keys.js";
 import { isHeld, lockValue } from "./lock.js";
 import { may } from "./login.js";
 import { deleteObject, newRequestId, objectUrl, putObject, readObject, updateObject } from "./objects.js";
-import { describeConflict, describeFailure, isConflict } from "./outcomes.js";
+import { describeConflict, describeFailure, inWordsOfPage, isConflict, isRefusal } from "./outcomes.js";
 import { replicas } from "./replicas.js";
 import { siblingCards } from "./siblings.js";
 import { typedValue } from "./typed-value.js";
@@ -46,11 +46,11 @@ listen("edit", "click", () => {
   byId("edited").focus();
 });
 listen("delete", "click", () => {
-  setDraft({ isDelete: true, requestId: newRequestId() });
+  setDraft({ isDelete: true });
   byId("cancel").focus();
 });
 listen("editor", "input", () => {
-  Object.assign(shown.draft, { isEdited: true, requestId: newRequestId() });
+  Object.assign(shown.draft, { isEdited: true, requestId: undefined });
   drawControls();
 });
 // The second click of a double click on Delete must not confirm the delete.
@@ -119,12 +119,16 @@ function setDraft(draft) {
 
 async function save(state) {
   const { target, object, draft } = state;
-  const request = deletes(draft) ? deleteObject(target, object, draft) : putObject(target, object, valueOf(draft));
+  const attempt = { id: draft.requestId ?? newRequestId(), isFirst: !draft.requestId };
+  const request = deletes(draft)
+    ? deleteObject(target, object, attempt)
+    : putObject(target, object, valueOf(draft), attempt);
   const error = await write(state, request);
+  if (error && !isRefusal(error)) draft.requestId = attempt.id;
   if (error && !isConflict(error)) return finish(state, "bad", describeFailure(error, false));
   if (!error) state.draft = null;
   await readBack(state);
-  if (error) finish(state, "warn", describeConflict(draft.isEdited));
+  if (error) finish(state, "warn", describeConflict(error, draft.isEdited));
   else finish(state, "good", draft.isDelete ? "Deleted." : object.siblings.length > 1 ? resolved(draft) : "Saved.");
   if (state === shown) byId("outcome").focus();
 }
@@ -179,7 +183,7 @@ function draw() {
 }
 
 function body({ target, object, error, draft }) {
-  if (error) return notice("bad", error);
+  if (error) return notice("bad", inWordsOfPage(error));
   if (!object) return empty("Loading…");
   const { siblings, isDeleted } = object;
   if (siblings.length === 0)

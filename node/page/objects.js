@@ -7,16 +7,19 @@
 //
 // A counter, a set or a map has one sibling, `{headers, value}`. Its context can be too large for a header.
 
-import { bodyOf, misunderstood, parse, received, request, url } from "./api.js";
+import { bodyOf, misunderstood, nodeTime, parse, received, request, url } from "./api.js";
 import { holdsItems, isMergeable } from "./buckets.js";
 import { hex, toByteString, utf8 } from "./bytes.js";
 import { itemText } from "./item-text.js";
 import { parseExactly } from "./json.js";
+import { quorumOf } from "./sloppy.js";
 import { keySchemaOf } from "./tables.js";
 
 /** Of a plain value without siblings, the page loads no more than it can show. */
 export const PREVIEW_BYTES = 64 * 1024;
 
+/** The start of a request id that continues with its date. */
+const DATED = "57a1d0c5";
 const STORED_HEADER = /^(content-type|content-encoding|link|x-riak-meta-.*|x-riak-index-.*)$/;
 
 export const objectUrl = ({ type, bucket, key }, parameters) => url("v1/object", { type, bucket, key, ...parameters });
@@ -25,7 +28,7 @@ export const objectUrl = ({ type, bucket, key }, parameters) => url("v1/object",
 export async function readObject(target, signal) {
   if (isMergeable(target)) return readTyped(target, signal);
   const options = { signal, headers: { accept: "multipart/mixed" }, expected: [200, 300, 404] };
-  const answer = await request(objectUrl(target), options);
+  const answer = await request(objectUrl(target, quorumOf(target)), options);
   const { headers } = answer;
   const siblings = await siblingsOf(answer, target);
   signal?.throwIfAborted();
@@ -34,41 +37,50 @@ export async function readObject(target, signal) {
 
 /**
  * Replaces `object`, and keeps its expiry. `ttl` applies only if the object has no value. Fails with 409 or 412 if the
- * key has changed or expired since `object` was read. A repetition with the same `requestId` is harmless.
+ * key has changed or expired since `object` was read.
  */
-export async function putObject(target, object, { bytes, headers: stored, ttl, requestId }) {
+export async function putObject(target, object, { bytes, headers: stored, ttl }, attempt) {
   const isNew = object.siblings.length === 0;
   const condition = isNew ? { "if-none-match": "*" } : ifUnchanged(object);
-  const headers = new Headers({ ...condition, "idempotency-key": requestId });
+  const headers = new Headers({ ...condition, ...headersOf(attempt) });
   for (const [name, value] of stored) {
     if (STORED_HEADER.test(name)) headers.set(name, value);
   }
   const options = { method: "PUT", headers, body: bytes, expected: [204] };
-  return request(objectUrl(target, { ttl: isNew ? ttl : "keep" }), options);
+  return request(objectUrl(target, { ttl: isNew ? ttl : "keep", ...quorumOf(target) }), options);
 }
 
 /** A mergeable key loses what `object` shows, and keeps later additions. Other keys have the conditions of a put. */
-export function deleteObject(target, object, { requestId }) {
-  const headers = { "idempotency-key": requestId };
+export function deleteObject(target, object, attempt) {
+  const headers = headersOf(attempt);
   const options = { method: "DELETE", headers, expected: [204] };
   if (isMergeable(target)) {
     return request(typedUrl(target), { ...options, body: JSON.stringify({ context: object.context }) });
   }
-  return request(objectUrl(target), { ...options, headers: { ...headers, ...ifUnchanged(object) } });
+  return request(objectUrl(target, quorumOf(target)), { ...options, headers: { ...headers, ...ifUnchanged(object) } });
 }
 
 /** Sends an operation to a counter, a set or a map. */
 export function updateObject(target, body) {
-  const headers = { "content-type": "application/json", "idempotency-key": newRequestId() };
+  const headers = { "content-type": "application/json", ...headersOf({ id: newRequestId(), isFirst: true }) };
   return request(typedUrl(target), { method: "POST", headers, body, expected: [204] });
 }
 
-/** `crypto.randomUUID` exists only on localhost and over TLS. */
-export const newRequestId = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), hex).join("");
+/** By the date in the id, a key knows whether it can judge a retry. */
+export function newRequestId() {
+  const random = Array.from(crypto.getRandomValues(new Uint8Array(6)), hex).join("");
+  return DATED + nodeTime().toString(16).padStart(12, "0") + random;
+}
+
+const headersOf = ({ id, isFirst }) => ({
+  "idempotency-key": id,
+  "x-starling-first-attempt": String(isFirst),
+  "x-starling-retry": String(!isFirst),
+});
 
 const ifUnchanged = ({ context }) => ({ "x-riak-if-not-modified": context, "if-match": "*" });
 
-const typedUrl = (target) => url("v1/datatype", target);
+const typedUrl = (target) => url("v1/datatype", { ...target, ...quorumOf(target) });
 
 async function readTyped(target, signal) {
   const answer = await request(typedUrl(target), { signal, expected: [200, 404] });

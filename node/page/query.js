@@ -154,7 +154,7 @@ async function choose(own, candidates, fields) {
  */
 async function ask(target, conditions, paging) {
   const parameters = { ...target, ...conditions, equal: `[${conditions.equal.join()}]`, ...paging };
-  return parse(await bodyOf(await request(url("v1/query", parameters))), parsePage);
+  return parse(await bodyOf(await request(url("v1/query", { ...parameters, allow_incomplete: true }))), parsePage);
 }
 
 /**

@@ -32,6 +32,13 @@ pub struct Call<'a> {
     pub timeout: Option<Duration>,
 }
 
+/// The request that a read is a step of. A read inside a write waits for no repair.
+#[derive(Clone, Copy)]
+pub enum ReadFor {
+    Get,
+    Write,
+}
+
 /// A result, and what each replica did for it.
 pub type Done<T> = (T, Vec<ReplicaReport>);
 
@@ -91,12 +98,16 @@ impl Api {
 
     /// [`Api::error`] for a key of this bucket.
     pub fn error_in(&self, bucket: &BucketName, error: RequestError) -> HttpError {
-        if bucket.properties().uses_paxos() { HttpError::of_strict(&self.node, error) } else { self.error(error) }
+        if bucket.properties().uses_paxos() {
+            HttpError::of_strict(&self.node, error)
+        } else {
+            HttpError::of_quorum(&self.node, error)
+        }
     }
 
     pub fn defaults(&self, request: &Request, key: &ObjectKey) -> Defaults {
         Defaults {
-            settings: self.node.cluster.store.bucket_settings(key),
+            settings: self.node.cluster.bucket_settings(key),
             replicas: request.ring.read().replicas_of(key.bucket()),
         }
     }
@@ -104,6 +115,7 @@ impl Api {
     /// A read that is one step of a larger request, and so is not counted as a request itself.
     pub async fn read(
         &self,
+        purpose: ReadFor,
         request: &Request,
         key: &ObjectKey,
         r: Level,
@@ -112,7 +124,10 @@ impl Api {
         let coordinator = &self.node.coordinator;
         let mapping = coordinator.key_mapping(request, key.bucket()).await?;
         let get = GetRequest { r, pr, ..GetRequest::new(mapping.stored_key(key)?) };
-        let found = Box::pin(Arc::clone(coordinator).read(request.clone(), get)).await?;
+        let found = match purpose {
+            ReadFor::Get => Box::pin(Arc::clone(coordinator).read(request.clone(), get)).await?,
+            ReadFor::Write => Box::pin(Arc::clone(coordinator).read_for_write(request.clone(), get)).await?,
+        };
         mapping.confirm(coordinator, request).await?;
         Ok(Snapshot::new(key, found, self.node.cluster.expiry_time()))
     }

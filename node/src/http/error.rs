@@ -7,9 +7,10 @@ use axum::response::{IntoResponse, Response};
 use hyper::StatusCode;
 use hyper::header::{CONNECTION, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use serde::Serialize;
+use starling_core::coordinate::WriteRefused;
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
-use starling_proto::data::{Effect, RequestError, UPGRADE_NEEDED};
+use starling_proto::data::{CONCURRENT_WRITE, Effect, RequestError, TOO_FEW_PRIMARIES, UPGRADE_NEEDED};
 use starling_proto::feed::{CURSOR_EXPIRED, FEED_OFF};
 use starling_proto::index::{INDEX_BUILDING, INDEX_EXISTS, NO_SUCH_INDEX};
 use starling_proto::login::{Denied, DeniedKind};
@@ -32,7 +33,7 @@ pub const ERROR_KIND: HeaderName = HeaderName::from_static("x-starling-error");
 /// The authentication schemes that a 401 offers. A browser prompts its user for the first scheme.
 const CHALLENGES: [&str; 2] = [r#"Basic realm="Starling", charset="UTF-8""#, r#"Bearer realm="Starling""#];
 /// The kinds of [`RequestError::Other`] that clients see in `X-Starling-Error`, with their statuses.
-const NAMED_KINDS: [(&str, StatusCode); 17] = [
+const NAMED_KINDS: [(&str, StatusCode); 18] = [
     (CURSOR_EXPIRED, StatusCode::GONE),
     (FEED_OFF, StatusCode::CONFLICT),
     (UPGRADE_NEEDED, StatusCode::CONFLICT),
@@ -49,9 +50,11 @@ const NAMED_KINDS: [(&str, StatusCode); 17] = [
     (BUCKET_FILLING, StatusCode::SERVICE_UNAVAILABLE),
     (REGIONS_NOT_MET, StatusCode::SERVICE_UNAVAILABLE),
     (REQUEST_MISDATED, StatusCode::BAD_REQUEST),
-    // A 503 would invite a retry, which would get the same answer.
+    // For these two, a 503 would invite a retry, which would get the same answer.
     (REQUEST_FORGOTTEN, StatusCode::CONFLICT),
+    (CONCURRENT_WRITE, StatusCode::CONFLICT),
 ];
+const SLOPPY_ADVICE: &str = "With sloppy=true, other nodes stand in for the primaries, but reads can then miss writes.";
 
 /// A failed request. The content is boxed, so that a `Result` stays small.
 #[derive(Debug)]
@@ -178,13 +181,22 @@ impl HttpError {
             }
             RequestError::Incomplete(_) => (
                 StatusCode::SERVICE_UNAVAILABLE,
-                format!("{error}\nTry again when more nodes are up, or with a longer timeout."),
+                format!(
+                    "{error}\nTry again when more nodes are up, or with a longer timeout. \
+                     To allow an incomplete list, scan, range or query, add allow_incomplete=true."
+                ),
             ),
             RequestError::Internal(_) => {
                 (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\nThe log of this node has the details."))
             }
             RequestError::Other(other) => match other.effect {
                 Effect::NothingDone => (StatusCode::BAD_REQUEST, error.to_string()),
+                Effect::TryElsewhere if other.kind == TOO_FEW_PRIMARIES => {
+                    // This node may be the one that is cut off, so a load balancer should choose a node again.
+                    let refusal = HttpError::new(StatusCode::SERVICE_UNAVAILABLE, outcome, &error).closing();
+                    let advice = "Try another node, try again later, or add sloppy=true.";
+                    return refusal.with_kind(TOO_FEW_PRIMARIES).with_advice(advice);
+                }
                 Effect::TryElsewhere => return HttpError::unavailable(error),
                 Effect::OutcomeUnknown => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
             },
@@ -192,6 +204,26 @@ impl HttpError {
         let mut error = HttpError::new(status, outcome, message.trim_end());
         error.0.replicas = replicas;
         error
+    }
+
+    /// Like [`HttpError::of`], for a request that could have asked for a sloppy quorum.
+    pub fn of_quorum(node: &Node, error: RequestError) -> HttpError {
+        let lacks_primaries = match &error {
+            RequestError::ReadQuorumNotMet { quorum, counted: tally, .. }
+            | RequestError::WriteOutcomeUnknown { quorum, acknowledged: tally, .. } => {
+                tally.primaries < quorum.primaries()
+            }
+            RequestError::Invalid(_)
+            | RequestError::Refused(_)
+            | RequestError::NotServing(_)
+            | RequestError::Incomplete(_)
+            | RequestError::Internal(_)
+            | RequestError::Overloaded { .. }
+            | RequestError::ConditionNotMet(_)
+            | RequestError::Other(_) => false,
+        };
+        let error = HttpError::of(node, error);
+        if lacks_primaries { error.with_advice(SLOPPY_ADVICE) } else { error }
     }
 
     /// Like [`HttpError::of`], for a strict key, a lock or an index. A missed read quorum is reported as "no majority",
@@ -220,6 +252,16 @@ impl HttpError {
     pub fn condition_not_met(reason: impl Display) -> HttpError {
         let message = format!("{reason}\nNothing was written: read the key again, and decide again.");
         HttpError::new(StatusCode::PRECONDITION_FAILED, Outcome::ConditionNotMet, message)
+    }
+
+    /// The answer to a retry whose earlier attempt the key may have forgotten (R66).
+    pub fn request_forgotten() -> HttpError {
+        HttpError::new(StatusCode::CONFLICT, Outcome::Unknown, WriteRefused::Forgotten).with_kind(REQUEST_FORGOTTEN)
+    }
+
+    /// Whether the write may have been applied, and a repetition with its id can tell more.
+    pub fn invites_repetition(&self) -> bool {
+        self.outcome() == Outcome::Unknown && ![REQUEST_FORGOTTEN, CONCURRENT_WRITE].contains(&self.kind())
     }
 
     pub fn with_status(mut self, status: StatusCode) -> HttpError {

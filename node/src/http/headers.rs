@@ -1,4 +1,4 @@
-//! Headers that stand for parts of an object or of a request: metadata, contexts, request ids, traces.
+//! Headers that stand for parts of an object or of a request: metadata, contexts, traces.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,8 @@ use bytes::Bytes;
 use hyper::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue, LINK};
 use hyper::{HeaderMap, StatusCode};
 use starling_admin::transaction_json::fields::{check_field, decode_context};
-use starling_core::ids::RequestId;
 use starling_core::metadata::{self, INDEX_PREFIX, InvalidMetadata, Metadata, USER_PREFIX};
 use starling_proto::trace::Trace;
-use xxhash_rust::xxh3::xxh3_128;
 
 use crate::http::error::HttpError;
 
@@ -29,7 +27,6 @@ const MAX_TRACESTATE_BYTES: usize = 512;
 
 /// User metadata and index entries travel in headers that consist of this prefix and the field's name.
 const RIAK_PREFIX: &str = "x-riak-";
-const MAX_IDEMPOTENCY_KEY_BYTES: usize = 255;
 
 /// The value of a header that may be given once.
 pub fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, HttpError> {
@@ -70,24 +67,6 @@ pub fn context_value(context: &[u8]) -> HeaderValue {
 /// Converts text to a header value. The text must not contain control characters.
 pub fn value_of(text: String) -> HeaderValue {
     HeaderValue::try_from(text).expect("it has no control characters")
-}
-
-/// The id of a write: random, or from its `Idempotency-Key`.
-pub fn request_id(headers: &HeaderMap) -> Result<RequestId, HttpError> {
-    single(headers, &IDEMPOTENCY_KEY)?.map_or_else(|| Ok(RequestId(rand::random())), request_id_of)
-}
-
-/// An idempotency key of 32 hexadecimal digits is the id itself, so a client can retry a write with the id from an
-/// error message.
-pub fn request_id_of(key: &str) -> Result<RequestId, HttpError> {
-    let key = key.strip_prefix('"').and_then(|key| key.strip_suffix('"')).unwrap_or(key);
-    if !(1..=MAX_IDEMPOTENCY_KEY_BYTES).contains(&key.len()) {
-        return Err(HttpError::invalid(format!(
-            "an Idempotency-Key has 1 to {MAX_IDEMPOTENCY_KEY_BYTES} bytes: use a UUID"
-        )));
-    }
-    let id = key.parse().ok().filter(|id: &RequestId| id.to_string() == key);
-    Ok(id.unwrap_or_else(|| RequestId(xxh3_128(key.as_bytes()))))
 }
 
 /// An invalid `traceparent` begins a new trace, as W3C Trace Context demands.

@@ -16,13 +16,13 @@ use starling_admin::blob::Blob;
 use starling_core::access::Need;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
-use starling_proto::data::{KeysPage, KeysRequest, Listed, MAX_PAGE};
+use starling_proto::data::{KeysPage, KeysRequest, ListOptions, Listed, MAX_PAGE};
 use starling_proto::trace::Trace;
 
 use crate::http::call::Call;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
-use crate::http::parameters::{limit, timeout};
+use crate::http::parameters::{allow_incomplete, limit, timeout};
 use crate::http::target::{Query, bucket_of, split_bucket_type};
 use crate::http::{Answer, Api, JSON, json, json_line, response};
 use crate::support::telemetry::labels::Verb;
@@ -42,6 +42,7 @@ struct Listing {
     who: Authorized,
     bucket: BucketName,
     prefix: Bytes,
+    allow_incomplete: bool,
     trace: Trace,
     timeout: Option<Duration>,
 }
@@ -53,11 +54,12 @@ pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Auth
     let (form, timeout) = (Form::of(&mut query, "buckets")?, timeout(&mut query)?);
     // Accept and ignore `props`, because Riak's clients send `props=false`.
     query.switch("props")?;
-    query.finish("buckets and timeout")?;
+    let allow_incomplete = allow_incomplete(&mut query)?;
+    query.finish("buckets, allow_incomplete and timeout")?;
     let call =
         Call { verb: Verb::ListBuckets, level: Level::Default, key: None, trace: api.trace(&head.headers), timeout };
     let list = async |request| {
-        let buckets = Arc::clone(&api.node.coordinator).bucket_listing(request, bucket_type).await;
+        let buckets = Arc::clone(&api.node.coordinator).bucket_listing(request, bucket_type, allow_incomplete).await;
         Ok((buckets.map_err(|error| api.error(error))?, Vec::new()))
     };
     let Listed { body: mut buckets, options } = api.call(call, list).await?;
@@ -80,7 +82,7 @@ pub async fn keys(State(api): State<Arc<Api>>, Extension(who): Extension<Authori
     let listing = Listing::of(Arc::clone(&api), who, bucket, &mut query, api.trace(&head.headers))?;
     // Accept and ignore `props`, because Riak's clients send `props=false`.
     query.switch("props")?;
-    query.finish("keys, prefix and timeout")?;
+    query.finish("keys, prefix, allow_incomplete and timeout")?;
     let mut writer = ListWriter::new(form);
     // Read the first page before sending the headers, so that most failures get a proper error status.
     let first = listing.write_page(None, &mut writer).await?;
@@ -101,7 +103,7 @@ pub async fn page(State(api): State<Arc<Api>>, Extension(who): Extension<Authori
     let listing = Listing::of(Arc::clone(&api), who, query.bucket()?, &mut query, api.trace(&head.headers))?;
     let after = query.bytes("after")?.map(|after| after.into_owned().into());
     let limit = limit(&mut query, MAX_PAGE)?;
-    query.finish("bucket, type, prefix, after, limit and timeout")?;
+    query.finish("bucket, type, prefix, after, limit, allow_incomplete and timeout")?;
     let Listed { body: KeysPage { keys, next }, options } = listing.page(after, limit.unwrap_or(MAX_PAGE)).await?;
     let keys: Vec<Blob> = keys.into_iter().map(Blob).collect();
     let page = json!({ "bucket": listing.bucket.as_str(), "keys": keys, "next": next.map(Blob) });
@@ -137,7 +139,15 @@ impl Listing {
         trace: Trace,
     ) -> Result<Listing, HttpError> {
         let prefix = query.bytes("prefix")?.unwrap_or_default().into_owned().into();
-        Ok(Listing { api, who, bucket, prefix, trace, timeout: timeout(query)? })
+        Ok(Listing {
+            api,
+            who,
+            bucket,
+            prefix,
+            allow_incomplete: allow_incomplete(query)?,
+            trace,
+            timeout: timeout(query)?,
+        })
     }
 
     async fn write_page(&self, after: Option<Bytes>, writer: &mut ListWriter) -> Result<Bytes, HttpError> {
@@ -151,7 +161,8 @@ impl Listing {
         self.api.authorize(&self.who, &Need::List(self.bucket.clone()))?;
         let call =
             Call { verb: Verb::ListKeys, level: Level::Default, key: None, trace: self.trace, timeout: self.timeout };
-        let keys = KeysRequest { prefix: self.prefix.clone(), after, limit, ..KeysRequest::new(self.bucket.clone()) };
+        let options = ListOptions { allow_incomplete: self.allow_incomplete };
+        let keys = KeysRequest { bucket: self.bucket.clone(), prefix: self.prefix.clone(), after, limit, options };
         let list = async |request| {
             let page = Arc::clone(&self.api.node.coordinator).key_listing(request, keys).await;
             Ok((page.map_err(|error| self.api.error(error))?, Vec::new()))

@@ -153,7 +153,7 @@ impl HttpOperation {
     /// The result has the sum of an add, or the token of a lock.
     async fn send(&self, operation: Operation) -> Result<PutReplyOptions, HttpError> {
         let HttpOperation { api, head, key, .. } = self;
-        let attempt = Attempt::of(api, key.bucket(), &head.headers)?;
+        let attempt = Attempt::of(api, &head.headers)?;
         let value = Value::new(Bytes::new(), None, Metadata::default());
         let mut put = PutRequest { ttl: self.ttl, ..attempt.put(key.clone(), value) };
         put.options.operation = Some(Box::new(operation));

@@ -63,6 +63,7 @@ const FILES: &[(&str, &str)] = files![
     "route.js",
     "rows.js",
     "siblings.js",
+    "sloppy.js",
     "statement-names.js",
     "statement.js",
     "table-definition.js",

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 pub use starling_admin::transaction_json::fields::{TTL_SYNTAX, parse_lifetime, parse_ttl};
 use starling_core::index::IndexName;
+use starling_core::name::BucketName;
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::region::MAX_REGIONS;
 use starling_core::settings::BucketSettings;
@@ -13,7 +14,7 @@ use starling_proto::data::Ttl;
 use crate::http::error::HttpError;
 use crate::http::target::Query;
 
-const KNOWN: &str = "r, pr, w, pw, dw, rw, regions, node_confirms, notfound_ok, basic_quorum, timeout, vtag, returnbody, asis and ttl; a put or a delete also takes receipt_only; an update of a counter, a set or a map also takes confirm and extend_ttl";
+const KNOWN: &str = "r, pr, w, pw, sloppy, dw, rw, regions, node_confirms, notfound_ok, basic_quorum, timeout, vtag, returnbody, asis and ttl; a put or a delete also takes receipt_only; an update of a counter, a set or a map also takes confirm and extend_ttl";
 
 /// The query parameters of an object request. Every method accepts all of them, because Riak's clients send some that
 /// do not apply.
@@ -44,7 +45,7 @@ pub struct Defaults {
 }
 
 impl Parameters {
-    pub fn of(mut query: Query<'_>) -> Result<Parameters, HttpError> {
+    pub fn of(mut query: Query<'_>, bucket: &BucketName) -> Result<Parameters, HttpError> {
         let mut level = |name| {
             let level =
                 query.parsed(name, "one, quorum, all, default, or a number of replicas", |text| text.parse().ok());
@@ -53,7 +54,7 @@ impl Parameters {
         let (r, pr, w, pw) = (level("r")?, level("pr")?, level("w")?, level("pw")?);
         let (dw, rw, node_confirms) = (level("dw")?, level("rw")?, level("node_confirms")?);
         let ttl = query.parsed("ttl", TTL_SYNTAX, parse_ttl)?;
-        let parameters = Parameters {
+        let mut parameters = Parameters {
             r,
             pr,
             w,
@@ -69,6 +70,9 @@ impl Parameters {
             returns_body: query.switch("returnbody")?.unwrap_or(false),
             ttl: ttl.unwrap_or(Ttl::BucketDefault),
         };
+        if query.switch("sloppy")? == Some(true) {
+            parameters.make_sloppy(bucket)?;
+        }
         // Accept and ignore these two: every write gets its own dot, and the context of a deleted key is always sent.
         query.switch("asis")?;
         query.switch("deletedvclock")?;
@@ -77,6 +81,21 @@ impl Parameters {
         query.parsed("sync_on_write", "default, backend, one or all", is_sync_mode)?;
         query.finish(KNOWN)?;
         Ok(parameters)
+    }
+
+    fn make_sloppy(&mut self, bucket: &BucketName) -> Result<(), HttpError> {
+        if bucket.properties().uses_paxos() {
+            let message = "a key of this bucket type always needs a majority of its primaries: leave sloppy=true out";
+            return Err(HttpError::invalid(message));
+        }
+        for (name, level) in [("pr", &mut self.pr), ("pw", &mut self.pw)] {
+            if ![Level::Default, Level::SLOPPY].contains(level) {
+                let message = format!("sloppy=true means pr=0 and pw=0, so it cannot be combined with {name}={level}");
+                return Err(HttpError::invalid(format!("{message}: leave one out")));
+            }
+            *level = Level::SLOPPY;
+        }
+        Ok(())
     }
 
     /// Applies `rw`, which is the default for both `r` and `w` of a delete.
@@ -106,16 +125,38 @@ impl Parameters {
         possible.map(|_| (r, w)).map_err(HttpError::invalid)
     }
 
-    /// With `notfound_ok=false`, a read that found nothing is repeated with a larger quorum. Returns that quorum, or
-    /// `None` if the first answer is final.
-    pub fn second_read_level(&self, r: Level, bucket: Defaults) -> Option<Level> {
+    /// The `pr` of a read inside a write. The read is sloppy if the write is, so that it needs no more primaries.
+    pub fn pr_of_write(&self, bucket: Defaults) -> Level {
+        let is_sloppy = bucket.settings.pw_for(self.pw, bucket.replicas) == Level::SLOPPY;
+        if self.pr == Level::Default && is_sloppy { Level::SLOPPY } else { self.pr }
+    }
+
+    /// Whether a write names a `pr` that the coordinator's own read before the write would not use.
+    pub fn has_own_pr(&self) -> bool {
+        self.pr != Level::Default && [self.pr, self.pw] != [Level::SLOPPY; 2]
+    }
+
+    /// With `notfound_ok=false`, a read that found nothing is repeated with a larger quorum. Returns its `r` and `pr`, or
+    /// `None` if the first answer is final. It needs no more primaries than the first read, so that it also succeeds while
+    /// a primary is down.
+    pub fn second_read_levels(&self, r: Level, bucket: Defaults) -> Option<(Level, Level)> {
         let http = bucket.settings.http;
         let level = if self.basic_quorum.or(http.basic_quorum) == Some(true) { Level::Quorum } else { Level::All };
-        (self.notfound_ok.or(http.notfound_ok) == Some(false) && bucket.count(level) > bucket.count(r)).then_some(level)
+        let is_repeated = self.notfound_ok.or(http.notfound_ok) == Some(false) && bucket.count(level) > bucket.count(r);
+        let pr = match (bucket.settings.pr_for(self.pr, bucket.replicas), r) {
+            (Level::Default, Level::Default) => Level::Quorum,
+            (Level::Default, level) | (level, _) => level,
+        };
+        is_repeated.then_some((level, pr))
     }
 }
 
 impl Defaults {
+    /// `r`, or a majority if that is more.
+    pub fn at_least_majority(self, r: Level) -> Level {
+        if self.count(r) < self.count(Level::Quorum) { Level::Quorum } else { r }
+    }
+
     fn or_setting(self, asked: Level, setting: Option<Level>) -> Level {
         if asked == Level::Default { setting.unwrap_or_default().within(self.replicas) } else { asked }
     }
@@ -172,6 +213,11 @@ pub fn limit(query: &mut Query<'_>, most: usize) -> Result<Option<usize>, HttpEr
     query.parsed("limit", &format!("a number from 1 to {most}"), |text| text.parse().ok().filter(is_possible))
 }
 
+/// Whether a list, a scan, a range or a query takes a page that may lack acknowledged writes.
+pub fn allow_incomplete(query: &mut Query<'_>) -> Result<bool, HttpError> {
+    Ok(query.switch("allow_incomplete")? == Some(true))
+}
+
 /// A boolean, without the spellings of Riak's clients that [`Query::switch`] accepts.
 pub fn flag(query: &mut Query<'_>, name: &str) -> Result<Option<bool>, HttpError> {
     query.parsed(name, "true or false", |text| text.parse().ok())
@@ -192,7 +238,7 @@ mod tests {
     use super::*;
 
     fn parameters(query: &str) -> Parameters {
-        Parameters::of(Query::of(&format!("/?{query}").parse().unwrap())).unwrap()
+        Parameters::of(Query::of(&format!("/?{query}").parse().unwrap()), &"b".parse().unwrap()).unwrap()
     }
 
     fn bucket(http: HttpDefaults) -> Defaults {
@@ -227,11 +273,22 @@ mod tests {
 
     #[test]
     fn without_notfound_ok_further_replicas_are_asked() {
-        let second = |query, r| parameters(query).second_read_level(r, bucket(HttpDefaults::default()));
+        let second = |query, r| parameters(query).second_read_levels(r, bucket(HttpDefaults::default()));
         assert_eq!(second("", Level::One), None);
-        assert_eq!(second("notfound_ok=false", Level::Default), Some(Level::All));
-        assert_eq!(second("notfound_ok=false&basic_quorum=true", Level::One), Some(Level::Quorum));
+        assert_eq!(second("notfound_ok=false", Level::Default), Some((Level::All, Level::Quorum)));
+        assert_eq!(second("notfound_ok=false&sloppy=true", Level::Default), Some((Level::All, Level::SLOPPY)));
+        assert_eq!(second("notfound_ok=false&basic_quorum=true", Level::One), Some((Level::Quorum, Level::One)));
         assert_eq!(second("notfound_ok=false&basic_quorum=true", Level::Default), None);
+    }
+
+    #[test]
+    fn the_read_inside_a_write_is_sloppy_if_the_write_is_and_names_no_pr() {
+        let plain = bucket(HttpDefaults::default());
+        let sloppy = Defaults { settings: BucketSettings { pw: Some(Level::SLOPPY), ..plain.settings }, ..plain };
+        let pr = |query, bucket| parameters(query).pr_of_write(bucket);
+        assert_eq!([pr("sloppy=true", plain), pr("pw=0", plain), pr("", sloppy)], [Level::SLOPPY; 3]);
+        assert_eq!([pr("", plain), pr("pw=quorum", sloppy)], [Level::Default; 2]);
+        assert_eq!(pr("pw=0&pr=all", plain), Level::All);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use hyper::{HeaderMap, StatusCode};
 use starling_core::name::ObjectKey;
 use starling_proto::data::GetRequest;
 
-use crate::http::call::Call;
+use crate::http::call::{Call, ReadFor};
 use crate::http::conditions::Preconditions;
 use crate::http::error::HttpError;
 use crate::http::parameters::Parameters;
@@ -21,7 +21,8 @@ pub async fn get(State(api): State<Arc<Api>>, request: extract::Request) -> Answ
     let (head, _body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
-    let (parameters, conditions) = (Parameters::of(query)?, Preconditions::of(&head.headers)?);
+    let parameters = Parameters::of(query, key.bucket())?;
+    let conditions = Preconditions::of(&head.headers)?;
     let conditions =
         if key.bucket().properties().has_versions() { conditions.without_modified_since() } else { conditions };
     let trace = api.trace(&head.headers);
@@ -45,11 +46,11 @@ pub async fn find(
     let found = Arc::clone(&api.node.coordinator).client_get(request.clone(), get).await;
     let found = found.map_err(|error| api.error_in(key.bucket(), error))?;
     let snapshot = Snapshot::new(key, found, api.node.cluster.expiry_time());
-    let Some(r) = parameters.second_read_level(r, bucket).filter(|_| snapshot.object().is_unwritten()) else {
+    let Some((r, pr)) = parameters.second_read_levels(r, bucket).filter(|_| snapshot.object().is_unwritten()) else {
         return Ok(snapshot);
     };
     // Keep the first answer if the second read fails, because the first read has met its quorum.
-    Ok(api.read(&request, key, r, pr).await.unwrap_or(snapshot))
+    Ok(api.read(ReadFor::Get, &request, key, r, pr).await.unwrap_or(snapshot))
 }
 
 fn respond(

@@ -51,11 +51,17 @@ pub async fn transact(State(api): State<Arc<Api>>, Extension(who): Extension<Aut
             "a transaction takes no condition or context in a header: put it into an action",
         ));
     }
-    let Attempt { id, is_first, .. } = Attempt::of_transaction(&api, &head.headers)?;
+    let attempt = Attempt::of(&api, &head.headers)?;
     let contexts: Vec<_> =
         actions.iter().filter_map(|action| Some((action.context.clone()?, action.key.clone()))).collect();
     let is_named = name.is_some();
-    let asked = TransactRequest { actions, request_id: id, first_attempt: is_first, name, options: NoOptions {} };
+    let asked = TransactRequest {
+        actions,
+        request_id: attempt.id,
+        first_attempt: attempt.is_first(),
+        name,
+        options: NoOptions {},
+    };
     let node = &api.node;
     let work = |request| async move {
         match node.transactions.transact(request, asked).await {
@@ -69,7 +75,7 @@ pub async fn transact(State(api): State<Arc<Api>>, Extension(who): Extension<Aut
         for (context, key) in &contexts {
             node.security.audit_context(&who.caller, key, Some(context));
         }
-        with_retry_advice(error, id)
+        with_retry_advice(error, attempt.id)
     })
 }
 

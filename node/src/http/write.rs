@@ -21,6 +21,7 @@ use hyper::{HeaderMap, StatusCode};
 use starling_admin::units::moment;
 use starling_core::access::Need;
 use starling_core::condition::Condition;
+use starling_core::coordinate::is_forgotten;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Value;
@@ -28,19 +29,18 @@ use starling_core::quorum::Level;
 use starling_core::strict::{Precondition, Version};
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError, Ttl};
 use starling_proto::region::REGIONS_NOT_MET;
-use starling_proto::strict::REQUEST_FORGOTTEN;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::http::attempt::Attempt;
 use crate::http::body::Limit;
-use crate::http::call::{Call, Done};
+use crate::http::call::{Call, Done, ReadFor};
 use crate::http::conditions::{Preconditions, Tags};
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
 use crate::http::headers::{
     self, EXPIRES_AT, IDEMPOTENCY_KEY, IF_NOT_MODIFIED, SIBLINGS, VCLOCK, context_value, value_of,
 };
-use crate::http::parameters::Parameters;
+use crate::http::parameters::{Defaults, Parameters};
 use crate::http::representation::{SiblingsAs, Snapshot};
 use crate::http::target::{Query, bucket_of, key_of, path_of};
 use crate::http::{Answer, Api};
@@ -72,7 +72,7 @@ pub async fn put(
     let (head, body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
-    let attempt = Attempt::of(&api, key.bucket(), &head.headers)?;
+    let attempt = Attempt::of(&api, &head.headers)?;
     let write = HttpWrite::new(key, attempt, query, &head.headers)?;
     write.store(&api, &who, body).await
 }
@@ -85,7 +85,7 @@ pub async fn create(
 ) -> Answer {
     let (head, body) = request.into_parts();
     let bucket = bucket_of(&head.uri)?;
-    let attempt = Attempt::of(&api, &bucket, &head.headers)?;
+    let attempt = Attempt::of(&api, &head.headers)?;
     let name = new_key(attempt.id);
     let prefix =
         if head.uri.path().starts_with("/types/") && bucket.explicit_type().is_none() { "/types/default" } else { "" };
@@ -111,7 +111,7 @@ pub async fn delete(
 pub async fn delete_with(api: &Api, who: &Authorized, head: &Parts, context: Option<Bytes>) -> Answer {
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
-    let attempt = Attempt::of(api, key.bucket(), &head.headers)?;
+    let attempt = Attempt::of(api, &head.headers)?;
     let mut write = HttpWrite::new(key, attempt, query, &head.headers)?;
     (write.parameters.ttl, write.parameters.returns_body) = (Ttl::BucketDefault, false);
     write.context = context.or(write.context);
@@ -135,7 +135,8 @@ impl<'a> HttpWrite<'a> {
         if receipt_only && !headers.contains_key(IDEMPOTENCY_KEY) {
             return Err(HttpError::invalid("receipt_only needs the Idempotency-Key header of the earlier write"));
         }
-        let (parameters, preconditions) = (Parameters::of(query)?, Preconditions::of(headers)?);
+        let parameters = Parameters::of(query, key.bucket())?;
+        let preconditions = Preconditions::of(headers)?;
         if key.bucket().properties().has_entries() {
             check_unconditional(headers)?;
         }
@@ -238,16 +239,22 @@ impl<'a> HttpWrite<'a> {
         request: Request,
         value: Value,
     ) -> Result<Done<Response>, HttpError> {
-        let mut put = self.put_request(api, &request, value)?;
+        let bucket = api.defaults(&request, &self.key);
+        let pr = self.parameters.pr_of_write(bucket);
+        let mut put = self.put_request(bucket, value)?;
         let mut present = None;
         if self.key.bucket().properties().has_versions() {
             self.make_exact(&mut put)?;
         } else if self.needs_a_read(&put) {
             // Checked before the read, so that the error for a bad context does not depend on what the key holds.
             self.check_signature(api)?;
-            let snapshot = api.read(&request, &self.key, put.r, self.parameters.pr).await;
+            // A smaller read could miss the earlier attempt of a retry, and answer 404 or 412 for an applied write.
+            let needs_majority = is_dated_retry(&put) && pr != Level::SLOPPY;
+            let r = if needs_majority { bucket.at_least_majority(put.r) } else { put.r };
+            let snapshot = api.read(ReadFor::Write, &request, &self.key, r, pr).await;
             let snapshot = snapshot.map_err(|error| self.error_for(api, who, error))?;
-            self.apply_read(api, who, &request, &snapshot, &mut put)?;
+            let applied = self.apply_read(api, who, &request, &snapshot, &mut put);
+            applied.map_err(|refusal| unless_forgotten(refusal, api, &snapshot, &put))?;
             // `ttl=keep` refers to the values on which the conditions were checked, even if they expire meanwhile.
             present = Some(PresentExpiry::of(&snapshot.values()));
         }
@@ -257,7 +264,8 @@ impl<'a> HttpWrite<'a> {
             let error = self.error_for(api, who, error);
             if error.kind() == Outcome::ConditionNotMet.as_str() { self.unmet_condition(error) } else { error }
         })?;
-        let body = if self.parameters.returns_body { Box::pin(self.read_back(api, &request, r)).await } else { None };
+        let body =
+            if self.parameters.returns_body { Box::pin(self.read_back(api, &request, r, pr)).await } else { None };
         Ok((body.unwrap_or_else(|| no_content(&written)), written.replicas))
     }
 
@@ -298,8 +306,7 @@ impl<'a> HttpWrite<'a> {
     }
 
     /// Builds the parts of the put that do not depend on what the key holds.
-    fn put_request(&self, api: &Api, request: &Request, value: Value) -> Result<PutRequest, HttpError> {
-        let bucket = api.defaults(request, &self.key);
+    fn put_request(&self, bucket: Defaults, value: Value) -> Result<PutRequest, HttpError> {
         let parameters = self.parameters.clone();
         let parameters = if value == Value::Tombstone { parameters.of_delete(bucket) } else { parameters };
         let ((r, w), pw) = (parameters.levels_of_write(bucket)?, parameters.pw);
@@ -314,9 +321,9 @@ impl<'a> HttpWrite<'a> {
         Ok(PutRequest { context, w, pw, r, ttl, condition, ..put })
     }
 
-    /// Whether this module has to read the key itself. The coordinator's own read before a write has no `pr`.
+    /// Whether this module has to read the key itself.
     fn needs_a_read(&self, put: &PutRequest) -> bool {
-        let reads_primaries = self.parameters.pr != Level::Default && put.condition.is_some();
+        let reads_primaries = self.parameters.has_own_pr() && put.condition.is_some();
         put.is_delete() || put.ttl == Ttl::Keep || reads_primaries || self.preconditions.need_a_read()
     }
 
@@ -330,8 +337,17 @@ impl<'a> HttpWrite<'a> {
         put: &mut PutRequest,
     ) -> Result<(), HttpError> {
         let is_delete = put.is_delete();
+        let names_tags = matches!(self.preconditions.if_match, Some(Tags::Listed(_)));
+        if self.receipt_only {
+            return Ok(());
+        }
         // Skip the checks if an earlier attempt of this request has met the conditions and changed the key.
-        if self.receipt_only || snapshot.has_attempt_of(put) {
+        if snapshot.has_attempt_of(put) {
+            // That attempt may have lost against a rival, so the primaries must give their verdicts again (R65).
+            if names_tags {
+                put.context = None;
+                put.condition = Some(Condition::Unchanged);
+            }
             return Ok(());
         }
         self.preconditions.check_write(snapshot.validators(&snapshot.values()).as_ref())?;
@@ -349,7 +365,7 @@ impl<'a> HttpWrite<'a> {
                 return Err(snapshot.not_found());
             }
         }
-        if matches!(self.preconditions.if_match, Some(Tags::Listed(_))) {
+        if names_tags {
             (put.context, put.condition) = (snapshot.context(), Some(Condition::Unchanged));
         } else if is_delete && put.context.is_none() && put.condition.is_none() {
             put.context = Some(snapshot.whole_context());
@@ -358,8 +374,8 @@ impl<'a> HttpWrite<'a> {
     }
 
     /// The object after the write. None if it cannot be read now: an error would suggest that the write has failed.
-    async fn read_back(&self, api: &Api, request: &Request, r: Level) -> Option<Response> {
-        let snapshot = api.read(request, &self.key, r, self.parameters.pr).await.ok()?;
+    async fn read_back(&self, api: &Api, request: &Request, r: Level, pr: Level) -> Option<Response> {
+        let snapshot = api.read(ReadFor::Write, request, &self.key, r, pr).await.ok()?;
         let values = Some(snapshot.values()).filter(|values| !values.is_empty())?;
         snapshot.respond(&values, SiblingsAs::accepted_by(self.headers), &api.outgoing).ok()
     }
@@ -380,7 +396,7 @@ pub fn check_unconditional(headers: &HeaderMap) -> Result<(), HttpError> {
 
 /// If the outcome of a write is unknown, names the id with which the write can be repeated.
 pub fn with_retry_advice(error: HttpError, id: RequestId) -> HttpError {
-    if error.outcome() != Outcome::Unknown || error.kind() == REQUEST_FORGOTTEN {
+    if !error.invites_repetition() {
         return error;
     }
     let advice = match error.kind() {
@@ -388,6 +404,20 @@ pub fn with_retry_advice(error: HttpError, id: RequestId) -> HttpError {
         _ => format!("The write may survive or not. It is safe to repeat it with Idempotency-Key: {id}"),
     };
     error.with_advice(&advice).with_header(IDEMPOTENCY_KEY, value_of(id.to_string()))
+}
+
+fn is_dated_retry(put: &PutRequest) -> bool {
+    put.is_marked() && put.request_id.date().is_some()
+}
+
+/// A 404 or a 412 says that nothing was written. That may be wrong for a retry whose id the key has forgotten (R66).
+fn unless_forgotten(refusal: HttpError, api: &Api, snapshot: &Snapshot, put: &PutRequest) -> HttpError {
+    let cluster = &api.node.cluster;
+    let remembered_since = cluster.expiry_time().now.before(cluster.config.reap_after);
+    let is_in_doubt = matches!(refusal.outcome(), Outcome::NotFound | Outcome::ConditionNotMet)
+        && is_dated_retry(put)
+        && is_forgotten(snapshot.object(), put.request_id, remembered_since);
+    if is_in_doubt { HttpError::request_forgotten() } else { refusal }
 }
 
 fn no_content(written: &PutReply) -> Response {

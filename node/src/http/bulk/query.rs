@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use starling_core::access::Need;
 use starling_core::index::{CursorCodec, Scalar, Term, TermRange};
 use starling_core::quorum::Level;
-use starling_proto::index::{QueryPage, QueryRequest};
+use starling_proto::index::{QueryOptions, QueryPage, QueryRequest};
 use starling_proto::scan::ScanEntry;
 
 use crate::http::bulk::output::{Entry, EntryWithCursor, respond};
@@ -19,14 +19,14 @@ use crate::http::bulk::range::{contents_of, cursor_after, cursor_of, direction_o
 use crate::http::call::Call;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
-use crate::http::parameters::{flag, index_name, timeout};
+use crate::http::parameters::{allow_incomplete, flag, index_name, timeout};
 use crate::http::target::Query;
 use crate::http::{Answer, Api};
 use crate::services::coordinator::Request;
 use crate::support::telemetry::labels::Verb;
 
 const KNOWN: &str = "bucket, type, index, equal, from, to, through, prefix, left_out, reverse, limit, cursor, values, \
-                     contexts, count and timeout";
+                     contexts, count, allow_incomplete and timeout";
 const SCALAR: &str = r#"one JSON scalar, such as 7 or "Bern" with its quotes"#;
 const SCALARS: &str = r#"a JSON array of scalars, such as ["Bern",7]"#;
 
@@ -80,7 +80,8 @@ fn request_of(query: &mut Query<'_>) -> Result<QueryRequest, HttpError> {
         after: cursor_of(query)?,
     };
     let first = QueryRequest::new(bucket, index, range);
-    Ok(QueryRequest { limit: limit_of(query)?, contents: contents_of(query)?, ..first })
+    let options = QueryOptions { allow_incomplete: allow_incomplete(query)? };
+    Ok(QueryRequest { limit: limit_of(query)?, contents: contents_of(query)?, options, ..first })
 }
 
 fn parse_scalars(json: &str) -> Option<Vec<Scalar>> {

@@ -2,13 +2,13 @@
 
 use std::num::{IntErrorKind, NonZeroUsize};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::Extension;
 use axum::extract::{self, State};
 use bytes::Bytes;
 use futures::FutureExt as _;
-use hyper::{HeaderMap, StatusCode};
+use hyper::StatusCode;
 use serde::Serialize;
 use starling_client::range::Cursor;
 use starling_core::access::Need;
@@ -27,15 +27,29 @@ use crate::http::call::Call;
 use crate::http::conditions::has_strict_condition;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
-use crate::http::parameters::{Parameters, flag};
+use crate::http::parameters::{Parameters, allow_incomplete, flag};
 use crate::http::target::Query;
 use crate::http::{Answer, Api, json};
 use crate::services::coordinator::Request;
 use crate::support::telemetry::labels::{Outcome, Verb};
 
 /// The parameters that both methods take.
-const SHARED: &[&str] =
-    &["bucket", "type", "group", "from", "to", "prefix", "parts", "reverse", "cursor", "r", "pr", "timeout"];
+const SHARED: &[&str] = &[
+    "bucket",
+    "type",
+    "group",
+    "from",
+    "to",
+    "prefix",
+    "parts",
+    "reverse",
+    "cursor",
+    "r",
+    "pr",
+    "sloppy",
+    "allow_incomplete",
+    "timeout",
+];
 const MAX_DELETES: usize = 250;
 const PARTLY_DELETED: &str = "The range may be partly deleted. Repeating the request continues.";
 
@@ -58,6 +72,15 @@ struct Deleted {
     may_be_incomplete: bool,
 }
 
+/// The reads and the deletes are separate calls within one timeout, because only the deletes can have an unknown outcome.
+struct RangeDelete<'a> {
+    api: &'a Api,
+    range: RangeRequest,
+    parameters: Parameters,
+    trace: Trace,
+    deadline: Instant,
+}
+
 pub async fn get_range(
     State(api): State<Arc<Api>>,
     Extension(who): Extension<Authorized>,
@@ -67,13 +90,20 @@ pub async fn get_range(
     let mut query = Query::of(&head.uri);
     query.allow_only(&[SHARED, &["limit", "values", "contexts", "count", "complete"]].concat())?;
     let contents = contents_of(&mut query)?;
-    let options = RangeOptions { complete: flag(&mut query, "complete")? == Some(true) };
-    let range = RangeRequest { options, ..request_of(&mut query, contents)? };
-    let parameters = Parameters::of(query)?;
+    let mut range = request_of(&mut query, contents)?;
+    range.options.complete = flag(&mut query, "complete")? == Some(true);
+    let parameters = Parameters::of(query, &range.bucket)?;
     if contents.reveals_content() {
         api.authorize(&who, &Need::Read(range.bucket.clone()))?;
     }
-    let page = read_page(&api, api.trace(&head.headers), range, &parameters).await?;
+    let trace = api.trace(&head.headers);
+    let call = Call { verb: Verb::Range, level: parameters.r, key: None, trace, timeout: parameters.timeout };
+    let work = async |request| {
+        let range = with_quorum(&api, &request, range, &parameters)?;
+        let page = api.node.coordinator.client_range(request, range.clone()).boxed().await;
+        Ok((page.map_err(|error| error_of_page(&api, &range.bucket, error))?, Vec::new()))
+    };
+    let page = api.call(call, work).await?;
     let entry = |entry: ScanEntry| {
         let cursor = cursor_after(entry.key.clone());
         EntryWithCursor { entry: Entry::new(entry, contents.has_values()), cursor }
@@ -83,7 +113,6 @@ pub async fn get_range(
     respond(&api, &Page { entries, count: page.count, next: page.next.map(cursor_after), may_be_incomplete })
 }
 
-/// The read and the deletes are two calls within one timeout, because only the deletes can have an unknown outcome.
 pub async fn delete_range(
     State(api): State<Arc<Api>>,
     Extension(who): Extension<Authorized>,
@@ -96,7 +125,7 @@ pub async fn delete_range(
         return Err(HttpError::invalid(message));
     }
     query.allow_only(&[SHARED, &["w", "pw"]].concat())?;
-    let range = request_of(&mut query, RangeContents::Entries { values: false, contexts: true })?;
+    let mut range = request_of(&mut query, RangeContents::Entries { values: false, contexts: true })?;
     let has_parts = flag(&mut Query::of(&head.uri), "parts")? == Some(true);
     let checked = if has_parts { range.range.check_deletable_parts() } else { range.range.check_deletable() };
     checked.map_err(HttpError::invalid)?;
@@ -108,22 +137,88 @@ pub async fn delete_range(
             )));
         }
     }
-    let (bucket, parameters) = (range.bucket.clone(), Parameters::of(query)?);
+    let bucket = range.bucket.clone();
+    let parameters = Parameters::of(query, &bucket)?;
     api.authorize(&who, &Need::List(bucket.clone()))?;
     api.authorize(&who, &Need::Read(bucket.clone()))?;
     if has_strict_condition(&head.headers)? {
         return Err(HttpError::invalid("this resource takes no condition and no context: leave the header out"));
     }
-    let (began, trace) = (Instant::now(), api.trace(&head.headers));
-    let range = RangeRequest { limit: MAX_DELETES, options: RangeOptions { complete: true }, ..range };
-    let page = read_page(&api, trace, range, &parameters).await?;
-    let timeout = Some(api.time_limit(parameters.timeout).saturating_sub(began.elapsed()));
-    let call = Call { verb: Verb::PutMany, level: parameters.w, key: None, trace, timeout };
-    let work = async |request| Ok((delete_page(&api, request, &bucket, page, &parameters).await?, Vec::new()));
-    let advise =
-        |error: HttpError| if error.outcome() == Outcome::Unknown { error.with_advice(PARTLY_DELETED) } else { error };
-    let deleted = api.call(call, work).await.map_err(advise)?;
-    Ok(json(&deleted))
+    range.limit = MAX_DELETES;
+    range.options.complete = true;
+    let deadline = Instant::now() + api.time_limit(parameters.timeout);
+    let mut delete = RangeDelete { api: &api, range, parameters, trace: api.trace(&head.headers), deadline };
+    match delete.read().await? {
+        (page, Some(refusal)) if page.options.may_be_incomplete == Some(true) => {
+            Err(delete.delete_reachable(page, refusal).boxed().await)
+        }
+        (page, _) => Ok(json(&delete.delete(page).await?)),
+    }
+}
+
+impl RangeDelete<'_> {
+    /// If the page is refused as incomplete, returns the keys that can be reached, and the refusal.
+    async fn read(&self) -> Result<(RangePage, Option<RequestError>), HttpError> {
+        let RangeDelete { api, parameters, trace, .. } = self;
+        let call = Call { verb: Verb::Range, level: parameters.r, key: None, trace: *trace, timeout: self.time_left() };
+        let work = async |request: Request| {
+            let mut range = with_quorum(api, &request, self.range.clone(), parameters)?;
+            let mut page = api.node.coordinator.client_range(request.clone(), range.clone()).boxed().await;
+            let mut refusal = None;
+            if matches!(page, Err(RequestError::Incomplete(_))) && !range.options.allow_incomplete {
+                refusal = page.err();
+                range.options.allow_incomplete = true;
+                page = api.node.coordinator.client_range(request, range).boxed().await;
+            }
+            let page = page.map_err(|error| error_of_page(api, &self.range.bucket, error))?;
+            Ok(((page, refusal), Vec::new()))
+        };
+        api.call(call, work).await
+    }
+
+    async fn delete(&self, page: RangePage) -> Result<Deleted, HttpError> {
+        let RangeDelete { api, range, parameters, trace, .. } = self;
+        let call =
+            Call { verb: Verb::PutMany, level: parameters.w, key: None, trace: *trace, timeout: self.time_left() };
+        let work = async |request| Ok((delete_page(api, request, &range.bucket, page, parameters).await?, Vec::new()));
+        let advise = |error: HttpError| match error.outcome() {
+            Outcome::Unknown => error.with_advice(PARTLY_DELETED),
+            _ => error,
+        };
+        api.call(call, work).await.map_err(advise)
+    }
+
+    /// Deletes an incomplete page and all later pages, because an error has no cursor with which the client could go on.
+    async fn delete_reachable(&mut self, first: RangePage, refusal: RequestError) -> HttpError {
+        self.range.options.allow_incomplete = true;
+        let mut deleted = 0;
+        let ended = self.delete_from(first, &mut deleted).await;
+        match ended {
+            Ok(()) if deleted == 0 => self.api.error(refusal),
+            Err(error) if deleted == 0 => error,
+            Ok(()) => outcome_unknown(&self.api.error(refusal)).with_advice(&format!(
+                "Deleted the keys that could be reached ({deleted}), but other keys may remain. \
+                 Repeat the request when more nodes are up, or add allow_incomplete=true."
+            )),
+            Err(error) => outcome_unknown(&error).with_advice(PARTLY_DELETED),
+        }
+    }
+
+    async fn delete_from(&mut self, mut page: RangePage, deleted: &mut usize) -> Result<(), HttpError> {
+        loop {
+            self.range.range.after.clone_from(&page.next);
+            let counts = self.delete(page).await?;
+            *deleted += counts.deleted + counts.changed;
+            if counts.next.is_none() {
+                return Ok(());
+            }
+            (page, _) = self.read().await?;
+        }
+    }
+
+    fn time_left(&self) -> Option<Duration> {
+        Some(self.deadline.saturating_duration_since(Instant::now()))
+    }
 }
 
 pub(super) fn contents_of(query: &mut Query<'_>) -> Result<RangeContents, HttpError> {
@@ -148,7 +243,8 @@ fn request_of(query: &mut Query<'_>, contents: RangeContents) -> Result<RangeReq
     };
     let has_parts = flag(query, "parts")? == Some(true);
     let range = if has_parts { range.of_typed_parts().map_err(HttpError::invalid)? } else { range };
-    Ok(RangeRequest { limit: limit_of(query)?, contents, ..RangeRequest::new(query.bucket()?, range) })
+    let options = RangeOptions { complete: false, allow_incomplete: allow_incomplete(query)? };
+    Ok(RangeRequest { limit: limit_of(query)?, contents, options, ..RangeRequest::new(query.bucket()?, range) })
 }
 
 pub(super) fn direction_of(query: &mut Query<'_>) -> Result<Direction, HttpError> {
@@ -171,21 +267,19 @@ fn parse_limit(text: &str) -> Option<usize> {
     }
 }
 
-async fn read_page(
+fn with_quorum(
     api: &Api,
-    trace: Trace,
+    request: &Request,
     range: RangeRequest,
     parameters: &Parameters,
-) -> Result<RangePage, HttpError> {
-    let call = Call { verb: Verb::Range, level: parameters.r, key: None, trace, timeout: parameters.timeout };
-    let work = |request: Request| async move {
-        let bucket = range.bucket.clone();
-        let r = parameters.read_level(api.defaults(&request, &any_key_of(&bucket)))?;
-        let page =
-            api.node.coordinator.client_range(request, RangeRequest { r, pr: parameters.pr, ..range }).boxed().await;
-        page.map(|page| (page, Vec::new())).map_err(|error| api.error_in(&bucket, error))
-    };
-    api.call(call, work).await
+) -> Result<RangeRequest, HttpError> {
+    let r = parameters.read_level(api.defaults(request, &any_key_of(&range.bucket)))?;
+    Ok(RangeRequest { r, pr: parameters.pr, ..range })
+}
+
+/// The error names no sloppy quorum, because only primaries count towards the `r` of a range.
+fn error_of_page(api: &Api, bucket: &BucketName, error: RequestError) -> HttpError {
+    if bucket.properties().uses_paxos() { api.error_in(bucket, error) } else { api.error(error) }
 }
 
 async fn delete_page(
@@ -198,7 +292,7 @@ async fn delete_page(
     let defaults = api.defaults(&request, &any_key_of(bucket));
     let (r, w) = parameters.clone().of_delete(defaults).levels_of_write(defaults)?;
     // A repeated request reads new contexts, so its deletes are new writes, and must not reuse an `Idempotency-Key`.
-    let attempt = Attempt::of(api, bucket, &HeaderMap::new())?;
+    let attempt = Attempt::new(api);
     let delete = |entry: ScanEntry| -> Result<PutRequest, HttpError> {
         let key = ObjectKey::new(bucket.clone(), entry.key).map_err(|_| HttpError::internal())?;
         Ok(PutRequest { context: entry.context, r, w, pw: parameters.pw, ..attempt.put(key, Value::Tombstone) })

@@ -23,7 +23,8 @@ use crate::services::coordinator::Request;
 use crate::services::coordinator::get::Found;
 use crate::support::telemetry::labels::Verb;
 
-const PARAMETERS: [&str; 8] = ["bucket", "type", "r", "pr", "node_confirms", "notfound_ok", "basic_quorum", "timeout"];
+const PARAMETERS: [&str; 9] =
+    ["bucket", "type", "r", "pr", "sloppy", "node_confirms", "notfound_ok", "basic_quorum", "timeout"];
 const EXAMPLE: &str = r#"{"keys":["alice",{"base64":"/w=="}]}"#;
 
 #[derive(Deserialize)]
@@ -36,7 +37,8 @@ pub async fn get_many(State(api): State<Arc<Api>>, request: extract::Request) ->
     let (head, body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     query.allow_only(&PARAMETERS)?;
-    let (bucket, parameters) = (query.bucket()?, Parameters::of(query)?);
+    let bucket = query.bucket()?;
+    let parameters = Parameters::of(query, &bucket)?;
     let (Reads { keys }, _share) = receive(&api, body, |json| parse_body::<Reads>(json, EXAMPLE)).await?;
     let names: Vec<Bytes> = items_of(keys)?.into_iter().map(|key| key.0).collect();
     let trace = api.trace(&head.headers);
@@ -82,7 +84,7 @@ async fn find(
     let (r, pr) = (parameters.read_level(defaults)?, parameters.pr);
     Quorum::of_read(r, pr, defaults.replicas).map_err(HttpError::invalid)?;
     let mut found = get(api, &request, keys, r, pr).await.map_err(|error| api.error(error))?;
-    let Some(r) = parameters.second_read_level(r, defaults) else { return Ok(found) };
+    let Some((r, pr)) = parameters.second_read_levels(r, defaults) else { return Ok(found) };
     let is_unwritten = |index: &usize| found[*index].as_ref().is_ok_and(|found| found.answer.object.is_unwritten());
     let unwritten: Vec<usize> = (0..found.len()).filter(is_unwritten).collect();
     let keys: Vec<ObjectKey> = unwritten.iter().map(|index| keys[*index].clone()).collect();

@@ -18,15 +18,14 @@ use crate::http::bulk::output::{Entry, EntryWithCursor, respond};
 use crate::http::call::Call;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
-use crate::http::parameters::{flag, limit, partition, timeout};
+use crate::http::parameters::{allow_incomplete, flag, limit, partition, timeout};
 use crate::http::target::Query;
 use crate::http::{Answer, Api};
 use crate::services::coordinator::Request;
 use crate::services::coordinator::table_items::KeyMapping;
 use crate::support::telemetry::labels::Verb;
 
-const KNOWN: &str =
-    "bucket, type, prefix, first_partition, last_partition, cursor, limit, values, clocks, tombstones and timeout";
+const KNOWN: &str = "bucket, type, prefix, first_partition, last_partition, cursor, limit, values, clocks, tombstones, allow_incomplete and timeout";
 const DEFAULT_LIMIT: usize = 1000;
 /// Less than the native protocol allows, because the page is in memory twice, and its JSON is larger than its data.
 const PAGE_BYTES: usize = 1 << 20;
@@ -62,7 +61,7 @@ fn request_of(query: &mut Query<'_>) -> Result<ScanRequest, HttpError> {
     let mut switch = |name| flag(query, name).map(Option::unwrap_or_default);
     let contents =
         ScanContents { values: switch("values")?, clocks: switch("clocks")?, tombstones: switch("tombstones")? };
-    Ok(ScanRequest {
+    let mut scan = ScanRequest {
         prefix: query.bytes("prefix")?.unwrap_or_default().into_owned().into(),
         from: cursor.into_iter().fold(ScanPosition::start_of(first.unwrap_or(Partition(0))), ScanPosition::max),
         last,
@@ -70,7 +69,9 @@ fn request_of(query: &mut Query<'_>) -> Result<ScanRequest, HttpError> {
         bytes: PAGE_BYTES,
         contents,
         ..ScanRequest::new(query.bucket()?)
-    })
+    };
+    scan.options.allow_incomplete = allow_incomplete(query)?;
+    Ok(scan)
 }
 
 async fn page(api: &Api, request: Request, scan: ScanRequest) -> Answer {

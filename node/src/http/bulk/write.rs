@@ -28,12 +28,12 @@ use crate::http::guard::Authorized;
 use crate::http::parameters::{Parameters, TTL_SYNTAX, parse_ttl};
 use crate::http::target::Query;
 use crate::http::write::with_retry_advice;
-use crate::http::{Answer, Api, headers};
+use crate::http::{Answer, Api};
 use crate::services::coordinator::{Request, without_read_results};
 use crate::support::telemetry::labels::{Outcome, Verb};
 
-const PARAMETERS: [&str; 11] =
-    ["bucket", "type", "w", "pw", "dw", "r", "rw", "regions", "node_confirms", "ttl", "timeout"];
+const PARAMETERS: [&str; 12] =
+    ["bucket", "type", "w", "pw", "sloppy", "dw", "r", "rw", "regions", "node_confirms", "ttl", "timeout"];
 const EXAMPLE: &str = r#"{"writes":[{"key":"alice","value":"figs"},{"key":"bob","delete":true}]}. A write may also have context, condition, ttl and idempotency_key, which are strings, and metadata"#;
 
 #[derive(Deserialize)]
@@ -97,7 +97,8 @@ pub async fn put_many(
     let (head, body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     query.allow_only(&PARAMETERS)?;
-    let (bucket, parameters) = (query.bucket()?, Parameters::of(query)?);
+    let bucket = query.bucket()?;
+    let parameters = Parameters::of(query, &bucket)?;
     let (Writes { writes }, _share) = receive(&api, body, |json| parse_body::<Writes>(json, EXAMPLE)).await?;
     let writes = items_of(writes)?;
     if bucket.properties().has_versions() && has_strict_condition(&head.headers)? {
@@ -105,7 +106,7 @@ pub async fn put_many(
             "a bulk write takes no condition or context in a header: put it into each write",
         ));
     }
-    let attempt = Attempt::of(&api, &bucket, &head.headers)?;
+    let attempt = Attempt::of(&api, &head.headers)?;
     if writes.iter().any(|write| {
         write.condition.is_some() || bucket.properties().implied_condition(write.context.is_some()).is_some()
     }) {
@@ -180,8 +181,7 @@ impl BulkWrite<'_> {
         {
             return Err(HttpError::empty_strict_context());
         }
-        let id = write.idempotency_key.as_deref().map(headers::request_id_of).transpose()?;
-        let attempt = id.map_or(self.attempt, |id| self.attempt.with_id(id));
+        let attempt = write.idempotency_key.map_or(Ok(self.attempt), |key| self.attempt.with_own_key(&key))?;
         let condition = write.condition.map(|condition| match condition {
             If::Absent => Condition::Absent,
             If::Unchanged => Condition::Unchanged,

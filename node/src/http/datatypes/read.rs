@@ -22,13 +22,15 @@ pub async fn get(State(api): State<Arc<Api>>, head: Parts) -> Answer {
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
     let format = Format::document(data_type_of(&key)?, &mut query)?;
-    read(&api, &head, key, Parameters::of(query)?, format).await
+    let parameters = Parameters::of(query, key.bucket())?;
+    read(&api, &head, key, parameters, format).await
 }
 
 pub async fn get_counter(State(api): State<Arc<Api>>, head: Parts) -> Answer {
     let mut query = Query::of(&head.uri);
     let key = counter_of(&head.uri, &mut query)?;
-    read(&api, &head, key, Parameters::of(query)?, Format::Number).await
+    let parameters = Parameters::of(query, key.bucket())?;
+    read(&api, &head, key, parameters, Format::Number).await
 }
 
 async fn read(api: &Api, head: &Parts, key: ObjectKey, parameters: Parameters, format: Format) -> Answer {

@@ -13,12 +13,12 @@ use starling_core::ids::RequestId;
 use starling_core::metadata::Metadata;
 use starling_core::name::ObjectKey;
 use starling_core::object::Value;
-use starling_core::quorum::Level;
 use starling_proto::data::{PutReply, PutRequest, RequestError, Ttl};
 use starling_proto::region::REGIONS_NOT_MET;
 
+use crate::http::attempt::Attempt;
 use crate::http::body::Limit;
-use crate::http::call::{Call, Done};
+use crate::http::call::{Call, Done, ReadFor};
 use crate::http::datatypes::input::Input;
 use crate::http::datatypes::output::{Format, with_expiry};
 use crate::http::datatypes::{counter_of, data_type_of};
@@ -30,15 +30,15 @@ use crate::http::target::{Query, bucket_of, key_of, path_of};
 use crate::http::write::{check_unconditional, delete_with, new_key, with_retry_advice};
 use crate::http::{Answer, Api};
 use crate::services::coordinator::{Request, without_read_results};
-use crate::support::telemetry::labels::{Outcome, Verb};
+use crate::support::telemetry::labels::Verb;
 
 const LIMIT: Limit = Limit { bytes: MAX_REQUEST_BYTES, name: "the limit of an update" };
 
 /// An update as its URL and headers state it.
 struct HttpUpdate<'a> {
     key: ObjectKey,
-    id: RequestId,
-    attempt: UpdateAttempt,
+    attempt: Attempt,
+    action: UpdateAttempt,
     extends_ttl: bool,
     parameters: Parameters,
     format: Format,
@@ -53,7 +53,7 @@ pub async fn update(
     let (head, body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
-    let update = HttpUpdate::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
+    let update = HttpUpdate::new(key, Attempt::of(&api, &head.headers)?, query, &head.headers)?;
     update.send(&api, &who, body).await
 }
 
@@ -64,11 +64,12 @@ pub async fn create(
     request: extract::Request,
 ) -> Answer {
     let (head, body) = request.into_parts();
-    let (bucket, id) = (bucket_of(&head.uri)?, headers::request_id(&head.headers)?);
-    let name = new_key(id);
+    let bucket = bucket_of(&head.uri)?;
+    let attempt = Attempt::of(&api, &head.headers)?;
+    let name = new_key(attempt.id);
     let location = value_of(format!("{}/datatypes/{name}", path_of(&bucket)));
     let key = ObjectKey::new(bucket, name).map_err(HttpError::invalid)?;
-    let update = HttpUpdate::new(key, id, Query::of(&head.uri), &head.headers)?;
+    let update = HttpUpdate::new(key, attempt, Query::of(&head.uri), &head.headers)?;
     let mut response = update.send(&api, &who, body).await?;
     *response.status_mut() = StatusCode::CREATED;
     response.headers_mut().insert(LOCATION, location);
@@ -83,7 +84,7 @@ pub async fn update_counter(
     let (head, body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     let (key, returns_value) = (counter_of(&head.uri, &mut query)?, query.switch("returnvalue")?);
-    let mut update = HttpUpdate::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
+    let mut update = HttpUpdate::new(key, Attempt::of(&api, &head.headers)?, query, &head.headers)?;
     update.format = Format::Number;
     update.parameters.returns_body |= returns_value == Some(true);
     update.send(&api, &who, body).await
@@ -103,13 +104,13 @@ pub async fn delete(
 impl<'a> HttpUpdate<'a> {
     fn new(
         key: ObjectKey,
-        id: RequestId,
+        attempt: Attempt,
         mut query: Query<'_>,
         headers: &'a HeaderMap,
     ) -> Result<HttpUpdate<'a>, HttpError> {
         let format = Format::document(data_type_of(&key)?, &mut query)?;
         check_unconditional(headers)?;
-        let attempt = match query.switch("confirm")? {
+        let action = match query.switch("confirm")? {
             Some(true) if headers.contains_key(IDEMPOTENCY_KEY) => UpdateAttempt::Confirm,
             Some(true) => return Err(HttpError::invalid("confirm=true needs the Idempotency-Key of the update")),
             Some(false) | None => UpdateAttempt::Apply,
@@ -117,13 +118,13 @@ impl<'a> HttpUpdate<'a> {
         // Riak's Python client sends this spelling beside `returnbody`.
         let returns_body = query.switch("return_body")?;
         let extends_ttl = query.switch("extend_ttl")? == Some(true);
-        let mut parameters = Parameters::of(query)?;
+        let mut parameters = Parameters::of(query, key.bucket())?;
         parameters.returns_body |= returns_body == Some(true);
         // An update keeps the expiry time by default, so `keep` needs no read.
         if parameters.ttl == Ttl::Keep && !extends_ttl {
             parameters.ttl = Ttl::BucketDefault;
         }
-        Ok(HttpUpdate { key, id, attempt, extends_ttl, parameters, format, headers })
+        Ok(HttpUpdate { key, attempt, action, extends_ttl, parameters, format, headers })
     }
 
     async fn send(&self, api: &Api, who: &Authorized, body: Body) -> Answer {
@@ -137,7 +138,7 @@ impl<'a> HttpUpdate<'a> {
         let written = api.call(call, |request| self.call_coordinator(api, request, &input, may_read)).await;
         let audit = |_: &HttpError| api.node.security.audit_context(&who.caller, &self.key, input.context.as_ref());
         let advise = if input.update.has_increments() { with_confirm_advice } else { with_retry_advice };
-        written.inspect_err(audit).map_err(|error| advise(error, self.id))
+        written.inspect_err(audit).map_err(|error| advise(error, self.attempt.id))
     }
 
     async fn call_coordinator(
@@ -151,13 +152,12 @@ impl<'a> HttpUpdate<'a> {
         let (r, w) = self.parameters.levels_of_write(api.defaults(&request, &self.key))?;
         let Parameters { pr, pw, ttl, .. } = self.parameters;
         let (value, context) = (Value::new(input.update.encode(), None, Metadata::default()), input.context.clone());
-        let mut put = PutRequest { context, w, pw, r, ttl, ..PutRequest::new(self.key.clone(), value, self.id) };
-        // The coordinator's own read before a removal has no `pr`.
-        if pr != Level::Default && put.context.is_none() && input.update.has_removals() {
-            let snapshot = api.read(&request, &self.key, r, pr).await.map_err(failed)?;
+        let mut put = PutRequest { context, w, pw, r, ttl, ..self.attempt.put(self.key.clone(), value) };
+        if self.parameters.has_own_pr() && put.context.is_none() && input.update.has_removals() {
+            let snapshot = api.read(ReadFor::Write, &request, &self.key, r, pr).await.map_err(failed)?;
             put.context = (!snapshot.has_attempt_of(&put)).then(|| snapshot.whole_context());
         }
-        put.options.update = Some(self.attempt);
+        put.options.update = Some(self.action);
         put.options.extends_ttl = self.extends_ttl;
         put.options.regions = self.parameters.regions;
         let written = Arc::clone(&api.node.coordinator).put(request, put, None).await.map_err(failed)?;
@@ -167,8 +167,8 @@ impl<'a> HttpUpdate<'a> {
 
     /// Whatever the reason for refusing a confirmation, a 400 would suggest that the earlier attempt had no effect.
     fn error(&self, api: &Api, error: RequestError) -> HttpError {
-        let error = api.error(error);
-        if self.attempt == UpdateAttempt::Apply || error.status() != StatusCode::BAD_REQUEST {
+        let error = api.error_in(self.key.bucket(), error);
+        if self.action == UpdateAttempt::Apply || error.status() != StatusCode::BAD_REQUEST {
             return error;
         }
         let advice = "The outcome of the earlier attempt stays unknown.";
@@ -189,7 +189,7 @@ impl<'a> HttpUpdate<'a> {
 
 /// An increment with an unknown outcome has a kind of its own, because a repetition could count twice (R20).
 fn with_confirm_advice(error: HttpError, id: RequestId) -> HttpError {
-    if error.outcome() != Outcome::Unknown {
+    if !error.invites_repetition() {
         return error;
     }
     let error = error.with_header(IDEMPOTENCY_KEY, value_of(id.to_string()));

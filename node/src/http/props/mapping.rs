@@ -89,7 +89,10 @@ impl Properties {
         // Strict buckets show `allow_mult: false`, but have no sibling mode.
         let mode = mode.filter(|_| !of_type.has_versions());
         let mut rules = BucketRules { mode: mode.unwrap_or(self.rules.mode), ..self.rules };
-        let changed = || props.iter().filter(|(name, value)| shown.get(*name) != Some(value));
+        let is_changed = |name: &str| props.get(name).is_some_and(|value| shown.get(name) != Some(value));
+        // An unset `pr` or `pw` follows `r` or `w`, so its present value has to be stored if that quorum changes.
+        let would_follow = |name: &str| (name == "pr" && is_changed("r")) || (name == "pw" && is_changed("w"));
+        let changed = || props.iter().filter(|(name, _)| is_changed(name) || would_follow(name));
         if let Some((name, value)) = changed().find(|(name, _)| *name == "n_val") {
             rules.replicas = self.n_val(value).map_err(|reason| note(name, reason)).unwrap_or(rules.replicas);
         }
@@ -178,8 +181,8 @@ impl Properties {
         match setting {
             Setting::R => level(r, Level::Quorum),
             Setting::W => level(w, Level::Quorum),
-            Setting::Pr => level(pr, Level::Count(0)),
-            Setting::Pw => level(pw, Level::Count(0)),
+            Setting::Pr => level(pr.or(r), Level::Quorum),
+            Setting::Pw => level(pw.or(w), Level::Quorum),
             Setting::Dw => level(http.dw, Level::Default),
             Setting::Rw => level(http.rw, Level::Default),
             Setting::NodeConfirms => level(http.node_confirms, Level::Count(0)),
@@ -230,9 +233,7 @@ fn stored_form(setting: Setting, value: &Value, replicas: ReplicaCount) -> Resul
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let text = match (setting, text.as_str()) {
         _ if value.is_null() => return Ok(None),
-        (_, "default")
-        | (Setting::Ttl, "never")
-        | (Setting::Pr | Setting::Pw | Setting::Dw | Setting::NodeConfirms, "0") => return Ok(None),
+        (_, "default") | (Setting::Ttl, "never") | (Setting::Dw | Setting::NodeConfirms, "0") => return Ok(None),
         (Setting::Ttl, _) => parse_lifetime(&text)
             .ok_or("is never, a number of seconds, or a duration such as 30m, from 1ms to 100years")?
             .get()
@@ -282,6 +283,16 @@ mod tests {
             assert_eq!(mode(json!({ "allow_mult": true })), SiblingMode::Keep);
             assert_eq!(mode(json!({ "r": 1 })), before);
         }
+    }
+
+    #[test]
+    fn pr_and_pw_are_stored_if_they_differ_from_what_they_would_follow() {
+        let stored = |props| update(BucketRules::default(), props).unwrap().settings;
+        let set = |name: &str, text: &str| (name.to_owned(), Some(text.to_owned()));
+        assert_eq!(stored(json!({ "r": "quorum", "pr": "quorum", "pw": "quorum" })), Changes::new());
+        assert_eq!(stored(json!({ "pr": 0, "pw": 0 })), [set("pr", "0"), set("pw", "0")].into());
+        let raised = stored(json!({ "w": "all", "pw": "quorum", "pr": "quorum" }));
+        assert_eq!(raised, [set("w", "all"), set("pw", "quorum")].into());
     }
 
     #[test]

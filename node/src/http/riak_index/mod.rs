@@ -28,11 +28,13 @@ use self::writer::Writer;
 use crate::http::browsers::is_browser;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
+use crate::http::parameters::allow_incomplete;
 use crate::http::representation::add_sandbox;
 use crate::http::target::{Query, bucket_of};
 use crate::http::{Answer, Api, response};
 
-const KNOWN: &str = "return_terms, max_results, continuation, stream, pagination_sort, term_regex and timeout";
+const KNOWN: &str =
+    "return_terms, max_results, continuation, stream, pagination_sort, term_regex, allow_incomplete and timeout";
 
 struct Match {
     term: Bytes,
@@ -89,6 +91,7 @@ impl Output {
         let millis =
             query.parsed("timeout", "a number of milliseconds up to 4294967295", |text| text.parse::<u32>().ok())?;
         let pattern = query.parsed("term_regex", "text in UTF-8", |text| Some(text.to_owned()))?;
+        let allow_incomplete = allow_incomplete(&mut query)?;
         query.finish(KNOWN)?;
         let regex = match pattern {
             Some(_) if path.has_integers() => {
@@ -103,6 +106,7 @@ impl Output {
             bucket,
             after,
             regex,
+            allow_incomplete,
             room: most.map_or(usize::MAX, |most| most.get() as usize),
             // Any site can make a browser send a GET, so such a request must change nothing.
             may_create: !is_browser(&head.headers),

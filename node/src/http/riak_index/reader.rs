@@ -10,8 +10,10 @@ use starling_core::access::Need;
 use starling_core::index::{CursorCodec, IndexName, Scalar, Source, Term, TermRange};
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
-use starling_proto::data::{KeysRequest, Listed, MAX_PAGE, RequestError};
-use starling_proto::index::{INDEX_BUILDING, IndexCommand, IndexRequest, NO_SUCH_INDEX, QueryPage, QueryRequest};
+use starling_proto::data::{KeysRequest, ListOptions, Listed, MAX_PAGE, RequestError};
+use starling_proto::index::{
+    INDEX_BUILDING, IndexCommand, IndexRequest, NO_SUCH_INDEX, QueryOptions, QueryPage, QueryRequest,
+};
 use starling_proto::range::RangeContents;
 use starling_proto::trace::Trace;
 
@@ -38,6 +40,7 @@ pub(super) struct Reader {
     pub regex: Option<TermRegex>,
     /// How many more matches `max_results` allows.
     pub room: usize,
+    pub allow_incomplete: bool,
     pub may_create: bool,
     pub trace: Trace,
     pub timeout: Option<Duration>,
@@ -108,6 +111,7 @@ impl Reader {
         let query = QueryRequest {
             limit: self.limit(),
             contents: RangeContents::Entries { values: false, contexts: false },
+            options: QueryOptions { allow_incomplete: self.allow_incomplete },
             ..QueryRequest::new(self.bucket.clone(), IndexName::riak(), range)
         };
         let mut pause = FIRST_PAUSE;
@@ -132,7 +136,8 @@ impl Reader {
 
     async fn read_keys(&self, request: Request, range: &KeyRange) -> Result<Done<Page>, HttpError> {
         let (prefix, after) = (range.prefix.clone(), self.after.clone().max(range.after.clone()));
-        let keys = KeysRequest { prefix, after, limit: self.limit(), ..KeysRequest::new(self.bucket.clone()) };
+        let options = ListOptions { allow_incomplete: self.allow_incomplete };
+        let keys = KeysRequest { bucket: self.bucket.clone(), prefix, after, limit: self.limit(), options };
         let listed = Arc::clone(&self.api.node.coordinator).key_listing(request, keys).boxed().await;
         let Listed { body, options } = listed.map_err(|error| self.api.error(error))?;
         let is_inside = |key: &Bytes| range.last.as_ref().is_none_or(|last| key <= last);
