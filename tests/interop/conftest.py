@@ -12,7 +12,14 @@ from dynamodb import create_table
 expect.set_options(timeout=WAIT_LIMIT * 1000)
 
 # Each of these files takes a minute or more. They start first, so that the other workers are not idle at the end.
-SLOW_FILES = {"test_failover.py", "test_javascript.py", "test_openapi.py", "test_opentofu.py", "test_page.py"}
+SLOW_FILES = {
+    "test_failover.py",
+    "test_javascript.py",
+    "test_openapi.py",
+    "test_opentofu.py",
+    "test_page.py",
+    "test_zone_failures.py",
+}
 
 
 @pytest.fixture(scope="module")

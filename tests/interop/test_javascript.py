@@ -54,6 +54,12 @@ def test_the_client_notices_altered_requests_and_answers():
         run("node", "--test", "--test-reporter=spec", "test/alterations.test.js", env=env)
 
 
+def test_the_client_has_sloppy_quorums_complete_pages_and_dated_writes():
+    with Cluster(1) as cluster:
+        env = cluster.env | {"TEST_CLUSTER_URLS": cluster.urls[0]}
+        run("node", "--test", "--test-reporter=spec", "test/quorums.test.js", env=env)
+
+
 def test_the_client_works_with_a_cluster_in_which_nodes_fail():
     with Cluster(3) as cluster:
         env = cluster.env | {"TEST_CLUSTER_URLS": ",".join(cluster.urls)}

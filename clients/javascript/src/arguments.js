@@ -99,7 +99,7 @@ export function primariesOf(type, given, sloppy) {
   if (isStrictType(type)) {
     throw new InvalidRequest("a strict key always needs a majority of its primaries: leave out sloppy");
   }
-  if (given !== undefined) throw new InvalidRequest("sloppy means pr=0 and pw=0: leave out either sloppy, or pr and pw");
+  if (given !== undefined) throw new InvalidRequest("sloppy means pr=0 and pw=0: leave out sloppy, or pr and pw");
   return 0;
 }
 

@@ -40,7 +40,7 @@ for (const winner of [0, 1]) {
     await attempts[1 - winner].closed;
   });
 
-  for (const failure of [[403, "denied"], [503, "overloaded"], [304]]) {
+  for (const failure of [[403, "denied"], [503, "overloaded"], [409, "request_forgotten"], [304]]) {
     test(`attempt ${winner} succeeds after the other attempt has got ${failure}`, async (t) => {
       const { bucket, take } = await heldNodes(t);
       const [put, ...attempts] = [bucket.put("k", "v"), await take(), await take()];
@@ -51,6 +51,16 @@ for (const winner of [0, 1]) {
     });
   }
 }
+
+test("a write is still a first attempt after a refusal and a forgotten hedge", async (t) => {
+  const { bucket, take } = await heldNodes(t);
+  const [put, first, hedge] = [bucket.put("k", "v"), await take(), await take()];
+  await hedge.answer(409, "request_forgotten");
+  await first.answer(503, "too_few_primaries");
+  const again = await take();
+  assert.equal(again.headers["x-starling-first-attempt"], "true");
+  await Promise.all([again.answer(204), put]);
+});
 
 test("ordered writes and short ranges are hedged", () => {
   const put = (type) => mayHedge({ method: "PUT", path: "/v1/object", query: { type }, headers: {} });
@@ -64,6 +74,7 @@ test("a silent node is avoided until it can read and write", async (t) => {
   const { bucket, take, probes, clock } = await heldNodes(t);
   const [put, first, hedge] = [bucket.put("k", "v"), await take(), await take()];
   assert.deepEqual([first, hedge].map(({ headers }) => headers["x-starling-retry"]), [undefined, "true"]);
+  assert.deepEqual([first, hedge].map(({ headers }) => headers["x-starling-first-attempt"]), ["true", "false"]);
   assert.equal(first.headers["idempotency-key"], hedge.headers["idempotency-key"]);
   await Promise.all([hedge.answer(204), put]);
   async function nextNode() {

@@ -92,6 +92,17 @@ export async function useCompleteRanges(): Promise<(boolean | undefined)[]> {
   return [keys.mayBeIncomplete, range.mayBeIncomplete, (await range.delete()).mayBeIncomplete];
 }
 
+export async function useSloppyQuorums(): Promise<boolean | undefined> {
+  await bucket.update("ann", () => "figs", { sloppy: true });
+  await bucket.putMany([{ key: "ann", value: "figs" }], { sloppy: true });
+  // @ts-expect-error The quorum is the same for all writes of a call.
+  await bucket.putMany([{ key: "ann", value: "figs", sloppy: true }]);
+  await client.counters("views").add("home", 1, { sloppy: true });
+  bucket.keys({ allowIncomplete: true });
+  const range = client.ordered("orders").range("ann", { sloppy: true, allowIncomplete: true });
+  return (await range.delete({ sloppy: true, allowIncomplete: true })).mayBeIncomplete;
+}
+
 export async function useIndexes(): Promise<boolean> {
   const orders = client.orderedStrict("orders");
   const { name } = await orders.createIndex("by-id", ["paid", "id"], { wait: false });

@@ -87,6 +87,7 @@ def test_a_silent_node_is_avoided_until_it_can_read_and_write(nodes, monkeypatch
     monkeypatch.setattr("starling._retry.PROBE_TIMEOUT", WAIT_LIMIT)
     put, (first, hedge) = nodes.call("put", "v"), nodes.attempts()
     assert [request.headers["x-starling-retry"] for request in (first, hedge)] == [None, "true"]
+    assert [request.headers["x-starling-first-attempt"] for request in (first, hedge)] == ["true", "false"]
     assert first.headers["idempotency-key"] == hedge.headers["idempotency-key"]
     hedge.answer(204)
     put.result(WAIT_LIMIT)
@@ -105,7 +106,7 @@ def test_a_silent_node_is_avoided_until_it_can_read_and_write(nodes, monkeypatch
 
 
 @pytest.mark.parametrize("loser", [0, 1])
-@pytest.mark.parametrize("failure", [(403, "denied"), (503, "overloaded"), (304,)])
+@pytest.mark.parametrize("failure", [(403, "denied"), (503, "overloaded"), (409, "request_forgotten"), (304,)])
 def test_the_failure_of_one_attempt_does_not_end_the_other(nodes, loser, failure):
     put, attempts = nodes.call("put", "v"), nodes.attempts()
     attempts[loser].answer(*failure)
@@ -113,6 +114,16 @@ def test_the_failure_of_one_attempt_does_not_end_the_other(nodes, loser, failure
     attempts[1 - loser].answer(204)
     if (loser, failure) == (1, (304,)):
         nodes.take().answer(204)
+    put.result(WAIT_LIMIT)
+
+
+def test_a_write_is_still_a_first_attempt_after_a_refusal_and_a_forgotten_hedge(nodes):
+    put, (first, hedge) = nodes.call("put", "v"), nodes.attempts()
+    hedge.answer(409, "request_forgotten")
+    first.answer(503, "too_few_primaries")
+    again = nodes.take()
+    again.answer(204)
+    assert again.headers["x-starling-first-attempt"] == "true"
     put.result(WAIT_LIMIT)
 
 

@@ -77,7 +77,7 @@ class Operations:
         if self.is_strict:
             raise InvalidRequest("a strict key always needs a majority of its primaries: leave out sloppy")
         if given is not None:
-            raise InvalidRequest("sloppy means pr=0 and pw=0: leave out either sloppy, or pr and pw")
+            raise InvalidRequest("sloppy means pr=0 and pw=0: leave out sloppy, or pr and pw")
         return 0
 
     def write_quorums(self, w: Quorum | None, pw: Quorum | None, sloppy: bool) -> dict[str, Quorum | None]:
