@@ -6,6 +6,7 @@ import json
 import random
 import re
 import threading
+import time
 from collections.abc import Iterator
 from urllib.parse import quote
 
@@ -458,6 +459,60 @@ def test_an_increment_without_an_answer_is_not_repeated(page: Page, cluster: Clu
     page.route(re.compile("/v1/datatype"), lambda route: (route.fetch(), route.abort()))
     press(page, "Increment", "may count twice")
     assert key.read().json() == 1
+
+
+def test_a_save_without_an_answer_is_repeated_under_an_id_with_the_date_of_the_node(
+    page: Page, cluster: Cluster
+) -> None:
+    key = Key(cluster, "notes", "lost").add("old")
+    page.clock.install(time=time.time() + 86_400)
+    page.goto(key.page)
+    press(page, "Edit")
+    field(page, "Value").fill("new")
+    sent: list[dict[str, str]] = []
+    page.on("request", lambda request: sent.append(request.headers) if request.method == "PUT" else None)
+    page.route(re.compile("/v1/object.*ttl="), lambda route: (route.fetch(), route.abort()), times=1)
+    press(page, "Save", "not confirmed")
+    press(page, "Save", "Saved")
+    assert [headers["x-starling-first-attempt"] for headers in sent] == ["true", "false"]
+    (request_id,) = {headers["idempotency-key"] for headers in sent}
+    assert request_id.startswith("57a1d0c5") and abs(int(request_id[8:20], 16) / 1000 - time.time()) < 3600
+    assert key.read().text == "new"
+
+
+@pytest.mark.parametrize(
+    ("kind", "outcome"), [("concurrent_write", "Your write is stored"), ("request_forgotten", "may have been applied")]
+)
+def test_a_write_that_must_not_be_repeated_shows_what_the_key_holds_now(
+    page: Page, cluster: Cluster, kind: str, outcome: str
+) -> None:
+    key = Key(cluster, "notes", kind).add("old")
+    page.goto(key.page)
+    press(page, "Edit")
+    field(page, "Value").fill("mine")
+    key.add("rival")
+    error = {"x-starling-error": kind}
+    page.route(re.compile("/v1/object.*ttl="), lambda route: route.fulfill(status=409, headers=error))
+    press(page, "Save", outcome)
+    expect(sibling(page, "rival")).to_be_visible()
+
+
+def test_the_sloppy_choice_reads_and_writes_a_key_with_too_few_primaries(page: Page) -> None:
+    with Cluster(5) as five:
+        key = Key(five, "carts", "alice").add("figs")
+        preflist = httpx.get(f"{five.urls[0]}/buckets/carts/keys/alice/preflist").json()["preflist"]
+        up, *down = [int(entry["node"].removeprefix("n")) for entry in preflist]
+        page.goto(key.page.replace(five.urls[0], five.urls[up - 1]))
+        press(page, "Edit")
+        field(page, "Value").fill("milk")
+        for node in down:
+            five.kill(node)
+        press(page, "Save", "“Sloppy quorum”")
+        page.get_by_role("checkbox", name="Sloppy quorum").check()
+        press(page, "Save", "Saved")
+        expect(sibling(page, "milk")).to_be_visible()
+        page.goto(f"{five.urls[up - 1]}/#/data?bucket=carts&type=strict")
+        expect(page.get_by_role("checkbox", name="Sloppy quorum")).to_be_hidden()
 
 
 def test_a_set_follows_its_feed_while_the_user_types(page: Page, cluster: Cluster) -> None:

@@ -68,7 +68,7 @@ async fn a_bulk_request_is_counted_with_its_level_and_with_the_outcome_of_a_fail
     cluster.kill(2);
     let http = cluster.http(1);
     let writes = json!({ "writes": [{ "key": "alice", "value": "figs" }] }).to_string();
-    http.send("POST", &format!("{PUT_MANY}&w=all"), &[], writes).await.expect(200);
+    http.send("POST", &format!("{PUT_MANY}&w=all&sloppy=true"), &[], writes).await.expect(200);
     http.send("POST", &format!("{GET_MANY}&r=all"), &[], r#"{"keys":["alice"]}"#).await.expect(200);
     carts.get_many((0..20).map(|key| key.to_string())).each(|get| get.r(level("all"))).await;
     for labels in [

@@ -3,14 +3,13 @@
 use serde_json::{Value, json};
 use starling_tests::{Cluster, Http, PATIENT_NODES, Reply, text};
 
-use super::VCLOCK;
+use super::{KIND, VCLOCK};
 
 const VIEWS: &str = "/types/counters/buckets/views/datatypes/home";
 const TAGS: &str = "/types/sets/buckets/tags/datatypes/post";
 const TAGS_AS_KEY: &str = "/types/sets/buckets/tags/keys/post";
 const CART: &str = "/types/maps/buckets/carts/datatypes/alice";
 const EXPIRES_AT: &str = "X-Starling-Expires-At";
-const KIND: &str = "X-Starling-Error";
 
 async fn post(http: Http, path: &str, update: Value) -> Reply {
     http.send("POST", path, &[], update.to_string()).await
@@ -166,10 +165,11 @@ async fn an_increment_with_an_unknown_outcome_is_confirmed_and_counts_once() {
     let http = cluster.http(1);
     cluster.kill(2);
     cluster.wait_noticed_dead(2).await;
-    let unknown = post(http, &format!("{VIEWS}?w=all"), json!(5)).await.expect_saying(503, "confirm=true");
+    // A sloppy write is not refused in advance, so it is stored before it misses its quorum.
+    let unknown = post(http, &format!("{VIEWS}?w=all&sloppy=true"), json!(5)).await.expect_saying(503, "confirm=true");
     assert_eq!(unknown.header(KIND), "increment_unknown");
     assert!(!unknown.headers.contains_key("Retry-After") && !unknown.text().contains("safe to repeat"));
-    let addition = post(http, &format!("{TAGS}?w=all"), json!({ "add": "a" })).await;
+    let addition = post(http, &format!("{TAGS}?w=all&sloppy=true"), json!({ "add": "a" })).await;
     assert_eq!(addition.expect_saying(503, "safe to repeat").header(KIND), "outcome_unknown");
 
     let path = format!("{VIEWS}?w=1&confirm=true&returnbody=true");

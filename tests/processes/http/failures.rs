@@ -15,11 +15,13 @@ async fn a_missed_quorum_says_how_many_answered_and_how_to_repeat_a_write() {
     let http = cluster.http(1);
     cluster.kill(3);
     cluster.wait_noticed_dead(3).await;
-    let unknown = http.put(&format!("{ALICE}?w=all"), "figs").await.expect_saying(503, "w unsatisfied: got ");
+    // A sloppy write is not refused in advance, so it is stored before it misses its quorum.
+    let unknown =
+        http.put(&format!("{ALICE}?w=all&sloppy=true"), "figs").await.expect_saying(503, "w unsatisfied: got ");
     assert!(unknown.text().contains("wanted 3\n") && unknown.text().contains("n3 could not be reached"), "{unknown:?}");
     assert_eq!(unknown.header("X-Starling-Error"), "outcome_unknown");
-    for parameter in ["dw=3", "pw=all", "node_confirms=3"] {
-        http.put(&format!("/buckets/other/keys/k?{parameter}"), "v").await.expect_saying(503, "unsatisfied");
+    for parameter in ["w=all", "dw=3", "pw=all", "node_confirms=3"] {
+        http.put(&format!("/buckets/other/keys/k?{parameter}"), "v").await.expect_saying(503, "too few primaries");
     }
     for parameter in ["r=3", "pr=3", "node_confirms=all"] {
         let missed = http.get(&format!("{ALICE}?{parameter}")).await.expect_saying(503, "r unsatisfied: got ");
@@ -166,10 +168,8 @@ async fn during_a_rolling_restart_of_drained_nodes_one_retry_is_enough() {
             while !stop.load(Ordering::Relaxed) {
                 let round = rounds.load(Ordering::Relaxed);
                 let path = format!("/buckets/carts/keys/{number}-{round}");
-                // Without `pw`, one primary and a fallback can acknowledge the write, and the read may ask the other two.
-                let put = format!("{path}?pw=quorum");
-                client.send(round, "PUT", &put).await.expect(204);
-                assert_eq!(client.send(round + 2, "GET", &path).await.expect(200).text(), put);
+                client.send(round, "PUT", &path).await.expect(204);
+                assert_eq!(client.send(round + 2, "GET", &path).await.expect(200).text(), path);
                 rounds.fetch_add(1, Ordering::Relaxed);
             }
         })

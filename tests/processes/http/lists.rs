@@ -104,7 +104,7 @@ async fn the_reports_are_those_of_the_command_line() {
     starling.json(0, &["bucket", "set", "carts", "--ttl", "1h"]);
     cluster.kill(down);
     cluster.wait_noticed_dead(down).await;
-    http.put(&format!("{ALICE}?w=all"), "figs").await.expect(204);
+    http.put(&format!("{ALICE}?w=all&sloppy=true"), "figs").await.expect(204);
 
     let both =
         async |path: &str, command: &[&str]| (http.get(path).await.expect(200).json(), starling.json(0, command));

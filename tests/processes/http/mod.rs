@@ -11,6 +11,8 @@ mod monitoring;
 mod objects;
 mod properties;
 mod proxies;
+mod quorums;
+mod retries;
 mod riak_clients;
 mod siblings;
 mod strict;
@@ -18,4 +20,5 @@ mod trace_export;
 mod wrong_input;
 
 const ALICE: &str = "/buckets/carts/keys/alice";
+const KIND: &str = "X-Starling-Error";
 const VCLOCK: &str = "X-Riak-Vclock";

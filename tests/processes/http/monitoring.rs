@@ -124,13 +124,14 @@ async fn a_node_samples_requests_itself_and_serves_without_its_collector() {
 async fn the_command_line_prints_the_tree_of_a_request_also_if_it_fails() {
     let mut cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
     let starling = Starling::of(&cluster);
-    let put = starling.json(0, &["put", "carts", "alice", "figs", "--w", "all", "--trace", "--timeout", "60s"]);
+    let put =
+        starling.json(0, &["put", "carts", "alice", "figs", "--w", "all", "--sloppy", "--trace", "--timeout", "60s"]);
     let depths: Vec<u64> = list(&put["trace"]["steps"]).iter().map(|step| step["depth"].as_u64().unwrap()).collect();
     assert_eq!([0, 1, 2].map(|depth| depths.iter().filter(|other| **other == depth).count()), [1, 3, 2], "{put}");
     let printed = starling.run(&["get", "carts", "alice", "--r", "all", "--trace"]).text();
     assert!(printed.starts_with("figs\n") && printed.matches(" read → n").count() >= 2, "{printed}");
     cluster.kill(3);
-    let failed = starling.run(&["delete", "carts", "alice", "--w", "all", "--trace", "--timeout", "1s"]);
+    let failed = starling.run(&["delete", "carts", "alice", "--w", "all", "--sloppy", "--trace", "--timeout", "1s"]);
     assert!(failed.code == Some(4) && failed.stderr.contains("store → n3"), "{}", failed.stderr);
 }
 
@@ -143,7 +144,7 @@ async fn metrics_count_the_requests_of_both_protocols_and_show_a_member_that_is_
     http.get(&format!("{ALICE}?r=one")).await.expect(404);
     cluster.kill(down);
     cluster.wait_noticed_dead(down).await;
-    client.bucket("carts").unwrap().put("alice", "figs").w(level("all")).await.unwrap();
+    client.bucket("carts").unwrap().put("alice", "figs").w(level("all")).sloppy().await.unwrap();
     http.get(ALICE).await.expect(200);
     for series in [
         r#"starling_requests_total{consistency="one",outcome="not_found",protocol="http",verb="get"}"#,

@@ -56,7 +56,7 @@ async fn metadata_reaches_a_replica_by_handoff_and_by_anti_entropy() {
     let client = cluster.client().await;
     let [late, wiped, third] = cluster.primaries(&client, "carts", "alice")[..] else { panic!("three primaries") };
     cluster.kill(late);
-    cluster.http(third).send("PUT", &format!("{ALICE}?w=all&ttl=1h"), &DESCRIBED, "figs").await.expect(204);
+    cluster.http(third).send("PUT", &format!("{ALICE}?w=all&sloppy=true&ttl=1h"), &DESCRIBED, "figs").await.expect(204);
     cluster.restart(late).await;
     cluster.wait_hints_drained().await;
     cluster.kill(wiped);

@@ -88,8 +88,10 @@ async fn pr_and_pw_of_a_bucket_apply_to_both_protocols() {
     let http = cluster.http(up);
     set(http, PROPS, json!({ "pr": "all", "pw": "all" })).await.expect(204);
     cluster.kill(down);
+    cluster.wait_noticed_dead(down).await;
     http.put(ALICE, "figs").await.expect(503);
     http.get(ALICE).await.expect(503);
+    http.put(&format!("{ALICE}?pw=quorum"), "figs").await.expect(204);
     http.get(&format!("{ALICE}?pr=0")).await.expect(200);
     let put = starling_tests::put_request("carts", "alice", "milk", starling_core::ids::RequestId(7));
     assert!(cluster.direct(up).await.put(put).await.is_err());

@@ -24,7 +24,7 @@ async fn http_serves_ranges_and_the_keys_of_ordered_buckets() {
     cluster.kill(3);
     let read = http.get(&format!("{range}&r=all&timeout=1000")).await.expect(503);
     assert_eq!(read.header("X-Starling-Error"), "quorum_not_met");
-    let delete = http.delete(&format!("{range}&w=all&timeout=5000")).await.expect(503);
+    let delete = http.delete(&format!("{range}&w=all&sloppy=true&timeout=5000")).await.expect(503);
     assert_eq!(delete.header("X-Starling-Error"), "outcome_unknown");
     delete.expect_saying(503, "Repeating the request continues");
 }
