@@ -82,7 +82,7 @@ async fn an_interrupted_import_reports_a_write_with_an_unknown_outcome() {
     let (carts, starling) = (cluster.patient_client().await.bucket("carts").unwrap(), Starling::of(&cluster));
     cluster.kill(3);
     let file = starling.file("records.jsonl", &records(0..1, 1));
-    let mut import = starling.command(&["import", "carts", &file, "--w", "all", "-o", "json"]);
+    let mut import = starling.command(&["import", "carts", &file, "--w", "all", "--pw", "quorum", "-o", "json"]);
     let import = import.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     eventually("the first attempt has reached two replicas", || async {
         let read = carts.get("0").await.map_err(|error| error.to_string())?;

@@ -169,7 +169,7 @@ async fn a_missed_quorum_exits_with_4_and_names_the_missing_replica() {
     cluster.kill(victim);
     cluster.wait_noticed_dead(victim).await;
 
-    let put = starling.json(0, &["put", "carts", "alice", "apples", "--w", "all", "--explain"]);
+    let put = starling.json(0, &["put", "carts", "alice", "apples", "--w", "all", "--sloppy", "--explain"]);
     let fallback = list(&put["explain"]["replicas"]).iter().find(|replica| replica["stands_in_for"] == name.as_str());
     assert_eq!(fallback.expect("a fallback replaced the dead primary")["hint_left"], true, "{put}");
     let hints = starling.json(0, &["node", "hints"]);
@@ -177,7 +177,9 @@ async fn a_missed_quorum_exits_with_4_and_names_the_missing_replica() {
     assert!(list(&hints["hints"]).iter().any(|hint| hint["target"] == name.as_str()), "{hints}");
     assert_eq!(text(&hints["silent"][0]["node"]), name);
 
-    let unknown = starling.error(4, &["put", "carts", "alice", "pears", "--pw", "all"]);
+    // This write misses its quorum only after it is stored, because too few fallbacks are left.
+    cluster.kill(cluster.fallbacks(&client, "carts", "alice")[0]);
+    let unknown = starling.error(4, &["put", "carts", "alice", "pears", "--w", "all", "--sloppy"]);
     assert_eq!(unknown["kind"], "outcome_unknown");
     let missing = list(&unknown["replicas"]).iter().find(|replica| replica["node"] == name.as_str());
     assert_eq!(missing.expect("the dead primary is listed")["outcome"], "failed", "{unknown}");

@@ -1,8 +1,8 @@
-//! Conditional writes: one of several concurrent writers succeeds. During some failures more than one does, and the key has
-//! siblings.
+//! Conditional writes: of several concurrent writers, at most one is acknowledged. During some failures a loser stays stored.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use starling_checker::Assertion::{self, AcknowledgedWriteLost, FailedWriteVisible, ReplicasDiffer};
 use starling_client::{ClientError, ErrorKind, Metadata, Stored};
 use starling_core::condition::Condition;
@@ -27,8 +27,8 @@ fn succeeded(outcome: Result<Stored, ClientError>, condition: Condition) -> bool
     }
 }
 
-/// Starts nodes with long timeouts. The first primary checks the condition, and if nodes gave up on a slow primary, two
-/// primaries could check it at the same time.
+/// Starts nodes with long timeouts. If nodes gave up on a slow first primary, two primaries could each store a write, and
+/// the loser would not get a plain refusal.
 async fn start_patient(nodes: usize) -> Cluster {
     Cluster::start_with_flags(nodes, &PATIENT_NODES).await
 }
@@ -164,7 +164,7 @@ async fn an_overloaded_first_primary_is_not_bypassed() {
 
 /// One of the three primaries is cut off from all other nodes.
 #[tokio::test(flavor = "multi_thread")]
-async fn during_a_partition_a_write_on_each_side_can_succeed_and_both_are_kept() {
+async fn with_w_one_each_side_of_a_partition_can_succeed_and_both_writes_are_kept() {
     let mut cluster = Cluster::start_with_relay(5).await;
     let client = cluster.client().await;
     let minority = cluster.primaries(&client, "names", "alice")[0];
@@ -180,6 +180,72 @@ async fn during_a_partition_a_write_on_each_side_can_succeed_and_both_are_kept()
     cluster.heal();
     recorder.judge_without_read_repair(&mut cluster, &[AcknowledgedWriteLost, ReplicasDiffer]).await;
     assert_eq!(texts(&majority_names.get("alice").await.unwrap()), ["1", "2"]);
+}
+
+/// The first two primaries cannot reach each other, so each of them coordinates the writes that it gets.
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_writers_across_a_broken_link_at_most_one_is_acknowledged() {
+    let cluster = Cluster::start_with_flags(3, &["--chaos"]).await;
+    let client = cluster.client().await;
+    let names = (0..).map(|number| format!("name{number}"));
+    let mut names = names.filter(|name| cluster.primaries(&client, "names", name)[..2] == [1, 2]);
+    let claim = async |index: usize, name: &str, delay: Duration| {
+        tokio::time::sleep(delay).await;
+        let path = format!("/buckets/names/keys/{name}");
+        cluster.http(index).send("PUT", &path, &[("If-None-Match", "*")], format!("user {index}")).await.status
+    };
+    let compete = async |name: String, delay: Duration| {
+        let statuses = <[u16; 2]>::from(tokio::join!(claim(1, &name, delay), claim(2, &name, Duration::ZERO)));
+        assert!(statuses.iter().all(|status| [204, 409, 412, 503].contains(status)), "{name}: {statuses:?}");
+        assert_ne!(statuses, [204, 204], "both users have got {name}");
+        statuses.contains(&204)
+    };
+    let _cut = cluster.cut_pairs(&[[1, 2]]).await;
+    // n2 reads, waits for n1 in vain, and then coordinates. The delays put n1's writes before, into and after that wait.
+    let first_claims = (0..12).zip(&mut names).map(|(step, name)| compete(name, Duration::from_millis(250) * step));
+    let mut has_winner = futures::future::join_all(first_claims).await;
+    for name in names.take(short_or_soak(3, 100)) {
+        has_winner.push(compete(name, Duration::ZERO).await);
+    }
+    assert!(has_winner.contains(&true), "no claim has succeeded");
+}
+
+/// The loser's first attempt is stored on one primary only, while the other two acknowledge a rival.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_does_not_turn_the_loser_of_a_condition_into_a_winner() {
+    let cluster = Cluster::start_with_relay(3).await;
+    cluster.cut(&[1]);
+    let alone = cluster.client_reaching(&[1]).await.bucket("names").unwrap();
+    let majority = cluster.client_reaching(&[2, 3]).await.bucket("names").unwrap();
+    let loser = alone.put("alice", "loser").if_absent().r(level("one")).w(level("one")).await.unwrap().request();
+    majority.put("alice", "winner").if_absent().timeout(Duration::from_secs(30)).await.unwrap();
+    cluster.heal();
+    let names = cluster.patient_client().await.bucket("names").unwrap();
+    eventually("all primaries have both writes", || async {
+        names.get("alice").r(level("all")).wait_for_repair(true).await.map_err(|error| error.to_string())
+    })
+    .await;
+
+    let retried = names.put("alice", "loser").if_absent().request(loser).send().await.unwrap_err();
+    assert_eq!(retried.kind(), ErrorKind::ConcurrentWrite, "{retried}");
+    assert_eq!(texts(&names.get("alice").await.unwrap()), ["loser", "winner"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn contending_update_loops_in_a_healthy_cluster_end_with_definite_results() {
+    const CLIENTS: usize = 6;
+    let each = short_or_soak(20, 500);
+    let cluster = start_patient(5).await;
+    let count = async |_| {
+        let counters = cluster.patient_client().await.bucket("counters").unwrap();
+        for _ in 0..each {
+            let next = |old: Option<&Bytes>| old.map_or(0, |old| number_in(str::from_utf8(old).unwrap())) + 1;
+            counters.update("visits", |old| next(old).to_string()).await.unwrap();
+        }
+    };
+    futures::future::join_all((0..CLIENTS).map(count)).await;
+    let total = cluster.client().await.bucket("counters").unwrap().get("visits").await.unwrap();
+    assert_eq!(texts(&total), [(CLIENTS * each).to_string()]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,16 +2,17 @@
 //! down, and with all of them down.
 
 use std::collections::BTreeMap;
+use std::future::IntoFuture as _;
+use std::time::Duration;
 
 use starling_checker::Assertion::{
     AcknowledgedWriteLost, ContextWentBackwards, ReplicasDiffer, Resurrected, SeveralWinners, StaleRead,
 };
 use starling_client::{Client, ClientError};
-use starling_core::ids::RequestId;
 use starling_core::layout::BucketRules;
 use starling_core::object::SiblingMode;
-use starling_core::quorum::ReplicaCount;
-use starling_tests::{Bucket, Cluster, Recorder, eventually, level, miss_write_quorum, short_or_soak, texts};
+use starling_core::quorum::{Level, ReplicaCount};
+use starling_tests::{Bucket, Cluster, Recorder, assert_too_few_primaries, eventually, level, short_or_soak, texts};
 
 const KEY: &str = "alice";
 
@@ -30,8 +31,12 @@ const COLUMNS: [Column; 3] = [Column::Healthy, Column::OnePrimaryDown, Column::A
 enum Promise {
     /// The write is stored on at least `disks` nodes, including at least `primaries` primaries.
     Durable { disks: usize, primaries: usize },
-    /// The write misses its quorum, and may survive.
-    Unknown,
+    /// No node stores the write.
+    Refused,
+}
+
+const fn on_primaries(primaries: usize) -> Promise {
+    Promise::Durable { disks: primaries, primaries }
 }
 
 const fn on_disks(disks: usize) -> Promise {
@@ -52,65 +57,54 @@ async fn a_missed_read_quorum_reports_how_many_replicas_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn w_quorum_is_durable_on_two_disks_even_without_primaries() {
-    check_writes("quorum", "default", [on_disks(2), on_disks(2), on_disks(2)]).await;
+async fn a_default_write_is_durable_on_two_primaries_or_refused() {
+    check_writes(Level::Default, Level::Default, [on_primaries(2), on_primaries(2), Promise::Refused]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn w_one_is_durable_on_one_disk_even_without_primaries() {
-    check_writes("1", "default", [on_disks(1), on_disks(1), on_disks(1)]).await;
+async fn w_one_is_durable_on_one_primary_or_refused() {
+    check_writes(Level::One, Level::Default, [on_primaries(1), on_primaries(1), Promise::Refused]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn w_all_is_durable_on_three_disks_including_fallbacks() {
-    check_writes("all", "default", [on_disks(3), on_disks(3), on_disks(3)]).await;
+async fn w_all_needs_all_primaries() {
+    check_writes(Level::All, Level::Default, [on_primaries(3), Promise::Refused, Promise::Refused]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pw_quorum_is_durable_on_two_primaries_or_unknown() {
-    let on_primaries = Promise::Durable { disks: 2, primaries: 2 };
-    check_writes("default", "quorum", [on_primaries, on_primaries, Promise::Unknown]).await;
+async fn a_sloppy_write_is_durable_on_two_disks_even_without_primaries() {
+    check_writes(Level::Default, Level::SLOPPY, [on_disks(2); 3]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn w_all_is_unknown_without_a_third_node() {
-    let mut cluster = Cluster::start(3).await;
-    let bucket = cluster.client().await.bucket("carts").unwrap();
-    cluster.kill(2);
-    miss_write_quorum(2, || bucket.put(KEY, "apples").request(RequestId(1)).w(level("all"))).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn levels_one_and_all_apply_to_replicas_and_to_primaries() {
+async fn pw_and_pr_say_how_many_replicas_of_a_quorum_must_be_primaries() {
     let mut test = TableTest::start().await;
     let bucket = test.client.bucket("carts").unwrap();
-    // The fallbacks are down, so that none of them stands in for a slow primary.
+    // The fallbacks are down, so that none of them takes the copy of a slow primary.
     let fallbacks = test.cluster.fallbacks(&test.client, "carts", KEY);
     fallbacks.iter().for_each(|fallback| test.cluster.kill(*fallback));
-    bucket.put(KEY, "apples").w(level("all")).pw(level("all")).await.unwrap();
+    bucket.put(KEY, "apples").w(Level::All).await.unwrap();
     for fallback in fallbacks {
         test.cluster.restart(fallback).await;
     }
-    for (r, pr) in [("all", "all"), ("one", "one")] {
-        assert_eq!(texts(&bucket.get(KEY).r(level(r)).pr(level(pr)).await.unwrap()), ["apples"]);
+    for r in [Level::All, Level::One] {
+        assert_eq!(texts(&bucket.get(KEY).r(r).await.unwrap()), ["apples"]);
     }
 
-    test.advance_to(Column::OnePrimaryDown);
-    let missed = bucket.get(KEY).r(level("all")).await.unwrap_err();
+    test.advance_to(Column::OnePrimaryDown).await;
+    let missed = bucket.get(KEY).r(Level::All).sloppy().await.unwrap_err();
     assert!(matches!(missed, ClientError::ReadQuorumNotMet { .. }), "no fallback holds the key yet: {missed}");
-    let missed = bucket.put(KEY, "broccoli").pw(level("all")).await.unwrap_err();
-    assert!(matches!(missed, ClientError::WriteQuorumNotMet { .. }), "{missed}");
-    bucket.put(KEY, "corn").w(level("all")).pw(level("one")).await.unwrap();
-    let read = bucket.get(KEY).r(level("all")).pr(level("one")).await.unwrap();
-    assert!(texts(&read).contains(&"corn".to_owned()), "a fallback holds the key now");
-    let missed = bucket.get(KEY).pr(level("all")).await.unwrap_err();
+    assert_too_few_primaries(bucket.put(KEY, "broccoli").pw(Level::All).await);
+    bucket.put(KEY, "corn").w(Level::All).pw(Level::One).await.unwrap();
+    let read = bucket.get(KEY).r(Level::All).pr(Level::One).await.unwrap();
+    assert_eq!(texts(&read), ["apples", "corn"], "a fallback holds the key now");
+    let missed = bucket.get(KEY).r(Level::All).await.unwrap_err();
     assert!(matches!(missed, ClientError::ReadQuorumNotMet { .. }), "{missed}");
 
-    test.advance_to(Column::AllPrimariesDown);
-    let missed = bucket.get(KEY).r(level("one")).pr(level("one")).await.unwrap_err();
+    test.advance_to(Column::AllPrimariesDown).await;
+    let missed = bucket.get(KEY).r(Level::One).await.unwrap_err();
     assert!(matches!(missed, ClientError::ReadQuorumNotMet { .. }), "{missed}");
-    let missed = bucket.put(KEY, "figs").pw(level("one")).await.unwrap_err();
-    assert!(matches!(missed, ClientError::WriteQuorumNotMet { .. }), "{missed}");
+    assert_too_few_primaries(bucket.put(KEY, "figs").pw(Level::One).await);
 }
 
 /// A cluster that steps through the columns of a table, with more primaries of [`KEY`] down in each. It has six nodes,
@@ -135,16 +129,14 @@ impl TableTest {
         self.recorder.session(&self.client).bucket("carts")
     }
 
-    fn advance_to(&mut self, column: Column) {
+    async fn advance_to(&mut self, column: Column) {
         let down = match column {
             Column::Healthy => 0,
             Column::OnePrimaryDown => 1,
             Column::AllPrimariesDown => 3,
         };
-        for primary in &self.primaries[self.down.len()..down] {
-            self.cluster.kill(*primary);
-            self.down.push(*primary);
-        }
+        self.cluster.kill_noticed(&self.primaries[self.down.len()..down]).await;
+        self.down = self.primaries[..down].to_vec();
     }
 
     /// The running nodes that hold this value. Asks the fallbacks first, so that handoff cannot hide a copy.
@@ -162,12 +154,12 @@ impl TableTest {
 }
 
 /// Checks one row of the table of writes.
-async fn check_writes(w: &str, pw: &str, row: [Promise; 3]) {
+async fn check_writes(w: Level, pw: Level, row: [Promise; 3]) {
     let mut test = TableTest::start().await;
     for (column, promise) in COLUMNS.into_iter().zip(row) {
-        test.advance_to(column);
+        test.advance_to(column).await;
         let value = format!("{column:?}");
-        let written = test.bucket().put(KEY, value.clone()).w(level(w)).pw(level(pw)).await;
+        let written = test.bucket().put(KEY, value.clone()).w(w).pw(pw).await;
         match (promise, written) {
             (Promise::Durable { disks, primaries }, Ok(_)) => {
                 let holders = test.holders(&value).await;
@@ -178,7 +170,10 @@ async fn check_writes(w: &str, pw: &str, row: [Promise; 3]) {
                 );
                 wait_for_three_copies(&test, &value).await;
             }
-            (Promise::Unknown, Err(ClientError::WriteQuorumNotMet { .. })) => {}
+            (Promise::Refused, written) => {
+                assert_too_few_primaries(written);
+                assert_eq!(test.holders(&value).await, [0; 0], "{column:?}");
+            }
             (promise, written) => panic!("{column:?}: expected {promise:?}, got {written:?}"),
         }
     }
@@ -198,52 +193,71 @@ async fn wait_for_three_copies(test: &TableTest, value: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn r_quorum_sees_the_latest_write_of_w_quorum_in_a_healthy_cluster() {
+async fn a_default_read_sees_the_latest_write_in_a_healthy_cluster() {
     let mut cluster = Cluster::start(5).await;
     let recorder = Recorder::default();
-    // A hedged read can miss a write that only its slow coordinator and a fallback have.
-    let [writer, reader] = [cluster.patient_client().await, cluster.patient_client().await]
-        .map(|client| recorder.session(&client).bucket("carts"));
+    let [writer, reader] =
+        [cluster.client().await, cluster.client().await].map(|client| recorder.session(&client).bucket("carts"));
     let mut context = None;
     for number in 0..short_or_soak(200, 10_000) {
         let value = number.to_string();
-        let written = writer.put(KEY, value.clone()).context(context).w(level("quorum")).await.unwrap();
-        context = written.context();
-        if written.acknowledged().primaries < 2 {
-            // A fallback stood in for a slow primary, so a quorum read could miss the write until handoff.
-            cluster.wait_hints_drained().await;
-        }
-        assert_eq!(texts(&reader.get(KEY).r(level("quorum")).await.unwrap()), [value]);
+        context = writer.put(KEY, value.clone()).context(context).await.unwrap().context();
+        assert_eq!(texts(&reader.get(KEY).await.unwrap()), [value]);
     }
-    recorder.judge(&mut cluster, &[AcknowledgedWriteLost, Resurrected, ReplicasDiffer]).await;
+    recorder.judge(&mut cluster, &[StaleRead, AcknowledgedWriteLost, Resurrected, ReplicasDiffer]).await;
 }
 
 /// One primary is down during the write, and another during the read. The two quorums still have a primary in common.
 #[tokio::test(flavor = "multi_thread")]
-async fn r_and_pr_quorum_see_the_latest_write_of_pw_quorum_or_are_refused() {
+async fn a_default_read_sees_the_latest_write_or_is_refused() {
     let mut test = TableTest::start().await;
-    let quorum = || level("quorum");
     let [first, second, third] = test.primaries[..] else { panic!("expected three primaries") };
     let bucket = test.bucket();
-    let mut context = bucket.put(KEY, "healthy").pw(quorum()).await.unwrap().context();
-    bucket.get(KEY).r(quorum()).pr(quorum()).await.unwrap();
+    let mut context = bucket.put(KEY, "healthy").await.unwrap().context();
+    bucket.get(KEY).await.unwrap();
 
     for (down_for_write, down_for_read) in [(first, second), (second, third), (third, first)] {
         let value = format!("without n{down_for_write}");
         test.cluster.kill(down_for_write);
-        context = bucket.put(KEY, value).context(context).pw(quorum()).await.unwrap().context();
+        context = bucket.put(KEY, value).context(context).await.unwrap().context();
         test.cluster.restart(down_for_write).await;
         test.cluster.kill(down_for_read);
-        bucket.get(KEY).r(quorum()).pr(quorum()).await.unwrap();
+        bucket.get(KEY).await.unwrap();
         test.cluster.restart(down_for_read).await;
     }
 
-    test.advance_to(Column::AllPrimariesDown);
-    let refused = bucket.get(KEY).r(quorum()).pr(quorum()).await.unwrap_err();
+    test.advance_to(Column::AllPrimariesDown).await;
+    let refused = bucket.get(KEY).await.unwrap_err();
     assert!(matches!(refused, ClientError::ReadQuorumNotMet { .. }), "{refused}");
     let required = [StaleRead, AcknowledgedWriteLost, Resurrected];
     let verdict = test.recorder.judge(&mut test.cluster, &required).await;
     assert_eq!(verdict.of(StaleRead).times, 4, "each successful read is checked once: {verdict}");
+}
+
+/// The fallback takes the write during the stall. If its copy counted, the two stalled primaries could answer the next read.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_after_a_stall_of_two_primaries_sees_the_write() {
+    const STALL: Duration = Duration::from_millis(700);
+    let mut cluster = Cluster::start(4).await;
+    let client = cluster.patient_client().await;
+    let recorder = Recorder::default();
+    let bucket = recorder.session(&client).bucket("carts");
+    let stalled = cluster.primaries(&client, "carts", KEY).split_off(1);
+    let mut context = bucket.put(KEY, "old").w(Level::All).await.unwrap().context();
+    for round in 0..short_or_soak(3, 50) {
+        let value = format!("round {round}");
+        stalled.iter().for_each(|index| cluster.pause(*index));
+        let mut write = tokio::spawn(bucket.put(KEY, value.clone()).context(context).into_future());
+        let early = tokio::time::timeout(STALL, &mut write).await;
+        assert!(early.is_err(), "the write has ended with one primary: {early:?}");
+        stalled.iter().for_each(|index| cluster.resume(*index));
+        context = write.await.unwrap().unwrap().context();
+        for index in &stalled {
+            assert_eq!(cluster.http(*index).get("/buckets/carts/keys/alice").await.expect(200).text(), value);
+        }
+        bucket.get(KEY).await.unwrap();
+    }
+    recorder.judge(&mut cluster, &[StaleRead, AcknowledgedWriteLost, ReplicasDiffer]).await;
 }
 
 /// Three nodes have no fallbacks, and anti-entropy is off, so n3 does not get the write that it missed.
@@ -268,7 +282,7 @@ async fn r_one_can_return_a_stale_value() {
 /// The new value is on one disk only. The first read copies it to a second disk, so it stays readable without the first
 /// disk.
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_after_wait_repair_return_nothing_older_when_another_node_is_down() {
+async fn default_gets_do_not_go_back_when_another_node_is_down() {
     let mut cluster = Cluster::start_without_anti_entropy(3).await;
     let recorder = Recorder::default();
     let bucket = recorder.session(&cluster.client().await).bucket("carts");
@@ -277,28 +291,25 @@ async fn reads_after_wait_repair_return_nothing_older_when_another_node_is_down(
     cluster.kill(3);
     bucket.put(KEY, "new").context(context).w(level("1")).await.unwrap();
     cluster.restart(2).await;
-    // Quorums of primaries always overlap. Quorums with fallbacks need not.
-    let quorum = || bucket.get(KEY).r(level("quorum")).pr(level("quorum"));
-    let repaired = quorum().wait_for_repair(true).await.unwrap();
-    assert_eq!(texts(&repaired), ["new"]);
+    assert_eq!(texts(&bucket.get(KEY).await.unwrap()), ["new"]);
     cluster.kill(1);
     cluster.restart(3).await;
-    assert_eq!(texts(&quorum().await.unwrap()), ["new"]);
+    assert_eq!(texts(&bucket.get(KEY).await.unwrap()), ["new"]);
     recorder.judge(&mut cluster, &[ContextWentBackwards, AcknowledgedWriteLost, Resurrected]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_after_wait_repair_return_nothing_older_without_primaries() {
+async fn sloppy_reads_after_wait_repair_return_nothing_older_without_primaries() {
     let mut test = TableTest::start().await;
-    test.advance_to(Column::AllPrimariesDown);
+    test.advance_to(Column::AllPrimariesDown).await;
     let bucket = test.bucket();
-    bucket.put(KEY, "new").w(level("1")).await.unwrap();
+    bucket.put(KEY, "new").w(level("1")).pw(Level::SLOPPY).await.unwrap();
     wait_for_three_copies(&test, "new").await;
-    let repaired = bucket.get(KEY).r(level("quorum")).wait_for_repair(true).await.unwrap();
+    let repaired = bucket.get(KEY).pr(Level::SLOPPY).wait_for_repair(true).await.unwrap();
     assert_eq!(texts(&repaired), ["new"]);
     let fallback = test.cluster.fallbacks(&test.client, "carts", KEY)[0];
     test.cluster.kill(fallback);
-    assert_eq!(texts(&bucket.get(KEY).r(level("quorum")).await.unwrap()), ["new"]);
+    assert_eq!(texts(&bucket.get(KEY).pr(Level::SLOPPY).await.unwrap()), ["new"]);
     test.recorder.judge_without_read_repair(&mut test.cluster, &[AcknowledgedWriteLost, ReplicasDiffer]).await;
 }
 

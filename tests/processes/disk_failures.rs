@@ -182,7 +182,7 @@ pub fn restore_directory(cluster: &Cluster, index: usize, saved: &Path) {
 
 /// Checks that n3 counts in no quorum. With n2 down, only n1 is left to acknowledge.
 async fn check_counts_in_no_quorum(carts: &Bucket) {
-    match carts.put("alice", "plums").w(level("2")).await.unwrap_err() {
+    match carts.put("alice", "plums").w(level("2")).pw(level("one")).await.unwrap_err() {
         ClientError::WriteQuorumNotMet { acknowledged, .. } => assert_eq!(acknowledged.primaries, 1),
         other => panic!("expected a missed write quorum, got {other}"),
     }

@@ -48,7 +48,7 @@ async fn drain_lists_undelivered_hints_and_they_are_delivered_after_a_restart() 
     let carts = recorder.session(&client).bucket("carts");
     cluster.kill(5);
     for key in 0..60 {
-        carts.put(format!("k{key}"), "v").w(level("all")).await.unwrap();
+        carts.put(format!("k{key}"), "v").w(level("all")).pw(level("quorum")).await.unwrap();
     }
     let hints = starling.json(0, &["node", "hints"]);
     let for_n5 = list(&hints["hints"]).iter().find(|hints| hints["target"] == "n5").unwrap();

@@ -119,7 +119,7 @@ async fn a_listing_contains_keys_that_fallbacks_have_not_handed_off_yet() {
     }
     let refused = cluster.direct(1).await.keys("carts".parse().unwrap()).await.unwrap_err();
     assert!(matches!(refused, RequestError::Incomplete(_)), "{refused}");
-    let carts = client.bucket("carts").unwrap();
+    let carts = client.bucket("carts").unwrap().sloppy();
     unwrap_all(carts.put_many(keys.iter().map(|key| (key.clone(), "apples, ".repeat(100)))).await);
     for index in [4, 5] {
         cluster.restart(index).await;
@@ -145,7 +145,7 @@ async fn a_listing_is_complete_or_refused_while_a_fallback_with_hints_restarts()
         cluster.kill(index);
         cluster.wait_noticed_dead(index).await;
     }
-    let carts = client.bucket("carts").unwrap();
+    let carts = client.bucket("carts").unwrap().sloppy();
     unwrap_all(carts.put_many(keys.iter().map(|key| (key.clone(), "apples, ".repeat(100)))).await);
     for index in [3, 4] {
         cluster.restart(index).await;

@@ -58,12 +58,12 @@ async fn after_a_forced_removal_the_survivors_serve_all_data_that_any_of_them_ha
     }
     wait_seen(&cluster, &SURVIVORS, &LOST, false).await;
 
-    // Without a majority the layout cannot change, but data is still served.
+    // Without a majority the layout cannot change, but sloppy requests are still served.
     starling.json(0, &["cluster", "remove", "n3", "n4", "n5"]);
     let waits = starling.error(4, &["cluster", "commit"]);
     assert!(text(&waits["message"]).contains("3 of 5 members, and 2 answer; silent: n3, n4, n5"), "{waits}");
     starling.json(0, &["cluster", "unstage"]);
-    carts.put("without a majority", "pears").await.unwrap();
+    carts.put("without a majority", "pears").sloppy().await.unwrap();
 
     let incomplete = starling.error(1, &force_remove_args(&["n3", "n4"], &[]));
     assert!(

@@ -1,10 +1,10 @@
-//! Hinted handoff: writes succeed while a primary is down, and reach it when it is back (promise 2).
+//! Hinted handoff: writes succeed while a primary is down, and reach it when it is back.
 
 use starling_checker::Assertion::{AcknowledgedWriteLost, HintsLeft, NotSuperseded, ReplicasDiffer, Resurrected};
 use starling_client::Client;
-use starling_core::ids::RequestId;
+use starling_core::quorum::Level;
 use starling_core::report::{Outcome, Role};
-use starling_tests::{Cluster, Recorder, level, miss_write_quorum, short_or_soak, texts};
+use starling_tests::{Cluster, Recorder, eventually, level, short_or_soak, texts};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_during_the_outage_of_a_primary_leaves_a_hint_that_is_delivered_later() {
@@ -19,7 +19,7 @@ async fn a_write_during_the_outage_of_a_primary_leaves_a_hint_that_is_delivered_
     cluster.kill(victim);
 
     // Three copies are stored, one of them on a fallback for the dead primary.
-    let written = bucket.put("alice", "apples").w(level("all")).await.unwrap();
+    let written = bucket.put("alice", "apples").w(level("all")).pw(level("quorum")).await.unwrap();
     let is_for_victim = |role| matches!(role, Role::Fallback { stands_in_for } if stands_in_for == victim_id);
     let fallback = written
         .replicas()
@@ -30,11 +30,14 @@ async fn a_write_during_the_outage_of_a_primary_leaves_a_hint_that_is_delivered_
     assert!(cluster.hints_at(fallback, victim_id).await > 0);
     assert_eq!(texts(&cluster.own_copy(&client, fallback, "carts", "alice").await.unwrap()), ["apples"]);
 
-    // A write that needs all primaries fails, and the error names the dead one.
-    let put = || bucket.put("alice", "pears").context(written.context()).request(RequestId(1)).pw(level("all"));
-    let replicas = miss_write_quorum(2, put).await;
-    let missing = replicas.iter().find(|replica| replica.node == victim_id).expect("the dead primary is reported");
-    assert!(matches!(missing.outcome, Outcome::Failed(_)), "{missing:?}");
+    // A default write does not wait for the fallback, but the fallback still gets its copy.
+    let replaced = bucket.put("alice", "pears").context(written.context()).await.unwrap();
+    assert_eq!(replaced.acknowledged().primaries, 2);
+    eventually("the fallback has the default write", || async {
+        let held = texts(&cluster.own_copy(&client, fallback, "carts", "alice").await.unwrap());
+        if held == ["pears"] { Ok(()) } else { Err(format!("{held:?}")) }
+    })
+    .await;
 
     cluster.restart(victim).await;
     recorder.judge_without_read_repair(&mut cluster, &[AcknowledgedWriteLost, ReplicasDiffer, HintsLeft]).await;
@@ -55,7 +58,7 @@ async fn a_fallback_can_coordinate_a_key_again_after_it_has_handed_off_its_copy(
         let through_fallback = Client::connect([cluster.address(fallback)]).await.unwrap();
         let value = format!("round {round:02}");
         let bucket = recorder.session(&through_fallback).bucket("carts");
-        let written = bucket.put("bob", value.clone()).w(level("1")).await.unwrap();
+        let written = bucket.put("bob", value.clone()).w(level("1")).pw(Level::SLOPPY).await.unwrap();
         assert_eq!(written.via(), cluster.address(fallback));
         assert_eq!(written.replicas()[0].node, cluster.id_of(&client, fallback), "the coordinator reports first");
         let copy = cluster.own_copy(&client, fallback, "carts", "bob").await.unwrap();

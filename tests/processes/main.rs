@@ -3,6 +3,7 @@
 mod acknowledged_writes;
 mod anti_entropy;
 mod applied_members;
+mod availability;
 mod backup;
 mod bucket_contents;
 mod bucket_settings;
@@ -67,6 +68,7 @@ mod siblings;
 mod silent_nodes;
 mod size_limits;
 mod slow_links;
+mod sloppy_quorums;
 mod smoke;
 mod streaming;
 mod stretched;

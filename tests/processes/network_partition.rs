@@ -1,4 +1,4 @@
-//! A network partition: both sides serve reads and writes, only a majority can change the layout, and after the partition the
+//! A network partition: both sides serve sloppy reads and writes, only a majority can change the layout, and after the partition the
 //! replicas converge.
 
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use starling_checker::Assertion::{AcknowledgedWriteLost, HintsLeft, ReplicasDiffer};
 use starling_client::{ClientError, ControlClient};
 use starling_core::change::Change;
+use starling_core::quorum::Level;
 use starling_proto::control::{Committed, Plan};
 use starling_tests::{Bucket, Cluster, Recorder, eventually, level, short_or_soak, texts};
 
@@ -28,14 +29,15 @@ async fn staged(cluster: &Cluster, index: usize) -> Option<Plan> {
     control(cluster, index).await.plan(CALL_TIMEOUT).await.unwrap()
 }
 
-/// Writes this many keys and reads each of them back. The reads use `r=one`, because a side can lack a read quorum while the
+/// Writes this many keys with a sloppy quorum, and reads each of them back. The reads use `r=one`, because a side can lack a read quorum while the
 /// layout changes.
 async fn write_and_read(bucket: &Bucket, side: &str, count: usize) {
     for n in 0..count {
         let (key, value) = (format!("{side}{n}"), format!("of {side}, {n}"));
-        bucket.put(key.clone(), value.clone()).await.unwrap();
+        bucket.put(key.clone(), value.clone()).pw(Level::SLOPPY).await.unwrap();
         eventually("the write can be read", || async {
-            let read = bucket.get(key.clone()).r(level("one")).await.map_err(|error| error.to_string())?;
+            let read =
+                bucket.get(key.clone()).r(level("one")).pr(Level::SLOPPY).await.map_err(|error| error.to_string())?;
             if texts(&read) == [value.clone()] { Ok(()) } else { Err(format!("{:?}", texts(&read))) }
         })
         .await;
@@ -54,7 +56,7 @@ pub(super) async fn wait_seen(cluster: &Cluster, side: &[usize], others: &[usize
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_sides_of_a_partition_serve_data_and_only_the_majority_changes_the_layout() {
+async fn both_sides_of_a_partition_serve_sloppy_requests_and_only_the_majority_changes_the_layout() {
     let mut cluster = Cluster::start_with_relay(5).await;
     let recorder = Recorder::default();
     let [here, there] = [cluster.client_reaching(&MINORITY).await, cluster.client_reaching(&MAJORITY).await];

@@ -13,7 +13,8 @@ async fn slow_cluster() -> Cluster {
 
 async fn fill(cluster: &Cluster, w: &str) {
     let bucket = cluster.patient_client().await.bucket("carts").unwrap();
-    let puts = bucket.put_many((0..KEYS).map(|n| (format!("k{n}"), vec![b'v'; 1000]))).each(|put| put.w(level(w)));
+    let puts =
+        bucket.put_many((0..KEYS).map(|n| (format!("k{n}"), vec![b'v'; 1000]))).each(|put| put.w(level(w)).sloppy());
     puts.await.into_iter().for_each(|put| drop(put.unwrap()));
 }
 

@@ -3,8 +3,14 @@
 use std::future::IntoFuture as _;
 
 use starling_checker::Assertion::{AcknowledgedWriteLost, FailedWriteVisible, ReplicasDiffer, Resurrected, ShownTwice};
+use starling_client::Bucket;
 use starling_core::ids::RequestId;
-use starling_tests::{Cluster, Recorder, eventually, level, put_request, short_or_soak, texts};
+use starling_proto::data::RequestError;
+use starling_proto::strict::REQUEST_FORGOTTEN;
+use starling_tests::{Cluster, PATIENT_NODES, Recorder, eventually, level, put_request, short_or_soak, texts};
+
+/// More writes than a key remembers.
+const LATER_WRITES: i64 = 10;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_repeated_at_any_node_adds_no_sibling() {
@@ -142,4 +148,71 @@ async fn the_attempts_of_one_write_count_as_one_sibling_in_the_metrics() {
     })
     .await;
     assert_eq!(http.metric("starling_read_siblings_sum").await, 1.0);
+}
+
+/// n3 has missed all writes, so only a read of a majority tells it that the retry may be old.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_retry_of_a_put_is_refused_and_revives_no_deleted_value() {
+    let mut cluster = Cluster::start_without_anti_entropy(3).await;
+    cluster.kill(3);
+    let profiles = cluster.patient_client().await.bucket("profiles").unwrap();
+    let request = profiles.put("ann", "old address").await.unwrap().request();
+    assert!(profiles.put("ann", "old address").request(request).await.unwrap().was_repeated());
+    update_often_and_delete(&profiles, "ann").await;
+    cluster.restart(3).await;
+
+    let refused = cluster.direct(3).await.put(put_request("profiles", "ann", "old address", request)).await;
+    assert!(matches!(&refused, Err(RequestError::Other(other)) if other.kind == REQUEST_FORGOTTEN), "{refused:?}");
+    let refused = profiles.put("ann", "old address").request(request).send().await.unwrap_err();
+    assert_eq!(refused.code(), Some(REQUEST_FORGOTTEN), "{refused}");
+    assert!(!profiles.get("ann").r(level("all")).await.unwrap().is_found());
+    profiles.put("ann", "new address").await.expect("a first attempt is never refused");
+}
+
+async fn update_often_and_delete(bucket: &Bucket, key: &'static str) {
+    for number in 0..LATER_WRITES {
+        bucket.update(key, |_| format!("address {number}")).await.unwrap();
+    }
+    bucket.delete(key).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_of_an_increment_is_confirmed_or_refused_and_never_counts() {
+    let mut cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
+    let views = cluster.patient_client().await.counters("views").unwrap();
+    let first = views.add("home", 100).w(level("all"));
+    let request = first.request_id();
+    first.await.unwrap();
+    assert_eq!(views.add("home", 100).request(request).await.unwrap().value, Some(100));
+    for _ in 0..LATER_WRITES {
+        views.add("home", 1).await.unwrap();
+    }
+    for index in 1..=3 {
+        cluster.kill(index);
+        let views = cluster.patient_client().await.counters("views").unwrap();
+        let refused = views.add("home", 100).request(request).await.unwrap_err();
+        assert_eq!(refused.code(), Some(REQUEST_FORGOTTEN), "without n{index}: {refused}");
+        cluster.restart(index).await;
+    }
+    assert_eq!(views.get("home").r(level("all")).await.unwrap().value, 100 + LATER_WRITES);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_users_own_id_is_recognised_after_many_later_writes() {
+    let cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
+    let client = cluster.patient_client().await;
+    let order = RequestId(17);
+    let profiles = client.bucket("profiles").unwrap();
+    profiles.put("ann", "old address").request(order).await.unwrap();
+    update_often_and_delete(&profiles, "ann").await;
+    assert!(profiles.put("ann", "old address").request(order).await.unwrap().was_repeated());
+    assert!(!profiles.get("ann").await.unwrap().is_found());
+
+    let views = client.counters("views").unwrap();
+    views.add("home", 100).request(order).await.unwrap();
+    for _ in 0..LATER_WRITES {
+        views.add("home", 1).await.unwrap();
+    }
+    views.add("home", 100).request(order).await.unwrap();
+    assert_eq!(views.get("home").await.unwrap().value, 100 + LATER_WRITES);
 }

@@ -145,7 +145,7 @@ async fn a_scan_contains_values_that_a_fallback_has_not_handed_off_yet() {
     }
     let (carts, value) = (client.bucket("carts").unwrap(), Bytes::from("apples, ".repeat(100)));
     for key in &keys {
-        carts.put(key.clone(), value.clone()).await.unwrap();
+        carts.put(key.clone(), value.clone()).sloppy().await.unwrap();
     }
     for index in [3, 4] {
         cluster.restart(index).await;

@@ -268,6 +268,14 @@ impl Cluster {
         blocking(|| self.processes.kill(index).unwrap());
     }
 
+    /// Kills these nodes, and waits until the others consider them dead.
+    pub async fn kill_noticed(&mut self, nodes: &[usize]) {
+        nodes.iter().for_each(|index| self.kill(*index));
+        for index in nodes {
+            self.wait_noticed_dead(*index).await;
+        }
+    }
+
     /// Kills one of these nodes at random, and restarts it.
     pub async fn kill_and_restart_random(&mut self, among: &[usize]) {
         let victim = among[RandomState::new().hash_one(among) as usize % among.len()];

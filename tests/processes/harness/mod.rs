@@ -7,8 +7,8 @@
 //!
 //! On a busy machine, even a healthy node is sometimes slow:
 //!
-//! - A fallback stands in for a primary after as little as 50 ms, also with [`PATIENT_NODES`]. Only `pw` guarantees that
-//!   primaries have a write. Call [`Cluster::wait_hints_drained`] if the test needs fallbacks without copies.
+//! - A fallback takes the copy of a primary after as little as 50 ms, also with [`PATIENT_NODES`]. Call
+//!   [`Cluster::wait_hints_drained`] if the test needs fallbacks without copies.
 //! - A client hedges after as little as 30 ms. Use [`Cluster::patient_client`] if a request must have one coordinator.
 
 mod cleanup;
@@ -45,7 +45,7 @@ use starling_core::quorum::Level;
 use starling_proto::data::PutRequest;
 pub use starling_recorder::{Bucket, DirectClient, Get, Session, Write};
 pub use user_connection::{Admission, UserConnection};
-pub use wait::{eventually, miss_write_quorum, short_or_soak};
+pub use wait::{assert_too_few_primaries, eventually, short_or_soak};
 pub use web_server::{PROXIED_HOST, Received, WebAuthority, WebServer, response};
 
 const BUILD_FIRST: &str = "run `cargo build --workspace --bins` first";

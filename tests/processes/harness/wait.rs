@@ -4,7 +4,6 @@ use std::env;
 use std::time::{Duration, Instant};
 
 use starling_client::{ClientError, Stored};
-use starling_core::report::{Outcome, ReplicaReport};
 use starling_recorder::retry_until;
 
 /// Waits until `condition` holds. If it does not in time, the test fails with the last reason. `what` completes the
@@ -17,26 +16,13 @@ where
     held.unwrap_or_else(|reason| panic!("timed out waiting until {what}: {reason}"))
 }
 
-/// Checks that a write misses its quorum with this many acknowledgements of primaries, and returns its report.
-///
-/// A write whose quorum is impossible does not wait for slow replicas. So it is repeated until no replica is pending, and
-/// `write` must always use the same request id.
-pub async fn miss_write_quorum<W>(primaries: usize, write: impl Fn() -> W) -> Vec<ReplicaReport>
-where
-    W: IntoFuture<Output = Result<Stored, ClientError>>,
-{
-    eventually("the write has the outcome of each replica", || async {
-        let outcome = write().await;
-        let Err(ClientError::WriteQuorumNotMet { acknowledged, replicas, .. }) = outcome else {
-            panic!("expected a missed write quorum, got {outcome:?}");
-        };
-        if replicas.iter().any(|replica| replica.outcome == Outcome::Pending) {
-            return Err(format!("{replicas:?}"));
-        }
-        assert_eq!(acknowledged.primaries, primaries, "{replicas:?}");
-        Ok(replicas)
-    })
-    .await
+/// Checks that a write was refused before anything was stored, and returns the message. The nodes must have noticed that
+/// the primaries are down: see [`Cluster::kill_noticed`](crate::Cluster::kill_noticed).
+pub fn assert_too_few_primaries(outcome: Result<Stored, ClientError>) -> String {
+    let error = outcome.expect_err("too few primaries are up");
+    let message = error.to_string();
+    assert!(matches!(error, ClientError::Unavailable { .. }) && message.contains("too few primaries"), "{error:?}");
+    message
 }
 
 /// The timeout of [`eventually`]. Only a hang exceeds it.

@@ -64,7 +64,7 @@ async fn a_query_finds_the_keys_that_only_one_running_node_has() {
         cluster.kill(index);
         cluster.wait_noticed_dead(index).await;
     }
-    fill(&bucket, 0..40, "red", "default").await;
+    fill(&bucket, 0..40, "red", "0").await;
     cluster.kill(4);
     cluster.wait_noticed_dead(4).await;
     for index in [1, 2] {
@@ -145,7 +145,7 @@ async fn a_query_of_one_group_needs_only_its_replicas_and_finds_keys_that_only_a
         cluster.wait_noticed_dead(index).await;
     }
     for n in 0..20 {
-        bucket.put(format!("g/{n}"), format!(r#"{{"n":{n}}}"#)).await.unwrap();
+        bucket.put(format!("g/{n}"), format!(r#"{{"n":{n}}}"#)).sloppy().await.unwrap();
     }
     cluster.restart(primaries[1]).await;
     cluster.restart(primaries[2]).await;

@@ -54,7 +54,7 @@ async fn link_with_hints(count: usize) -> (Cluster, Cluster, Vec<String>) {
     let keys: Vec<String> = keys.take(count).collect();
     (1..=3).for_each(|index| eu.kill(index));
     for key in &keys {
-        client.bucket("carts").unwrap().put(key.clone(), vec![0_u8; 64 << 10]).w(level("one")).await.unwrap();
+        client.bucket("carts").unwrap().put(key.clone(), vec![0_u8; 64 << 10]).w(level("one")).sloppy().await.unwrap();
     }
     eu.kill(4);
     eu.restart_all().await;
@@ -86,7 +86,7 @@ async fn the_hints_of_a_node_that_has_left_hold_up_drains_and_complete_backups()
     assert!(in_eu.text(4, "region status --wait --timeout 1s").contains("n4 has left"));
     let left = ask(&us, call::drain_links("carts".parse().unwrap(), Directions::Incoming)).await.unwrap();
     assert!(left.unwrap().contains("n4 has left"));
-    in_eu.text(0, "bucket set carts --w one");
+    in_eu.text(0, "bucket set carts --w one --sloppy on");
     for node in 1..=3 {
         eventually("listings may be incomplete", || async {
             let listing = eu.http(node).get("/v1/keys?bucket=carts").await.text().to_owned();

@@ -1,6 +1,7 @@
 //! No link joins copies with their originals, or an unlinked region with the regions that have continued without it.
 
 use starling_core::name::{BucketName, BucketType};
+use starling_tests::Starling;
 
 use super::*;
 use crate::typed_commands::Cli;
@@ -86,10 +87,13 @@ async fn a_tail_holds_back_the_counters_that_were_rescued_by_an_import() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn while_a_zone_is_cut_off_a_link_gets_new_addresses_but_no_new_bucket() {
+async fn while_a_zone_is_cut_off_a_link_gets_new_addresses_but_no_new_sloppy_bucket() {
     let (eu, us) = tokio::join!(Cluster::start_with_relay(5), region(1, &[]));
     link(&eu, "us", &us).await;
     link(&us, "eu", &eu).await;
+    for index in 1..=5 {
+        Cli(Starling::of_node(&eu, index)).text(0, "bucket set orders --sloppy on");
+    }
     eu.cut(&[2, 5]);
     eu.http(2).put("/buckets/orders/keys/alice", "figs").await.expect(204);
     let refuses = async |one: &Cluster, name: &str, other: &Cluster| {

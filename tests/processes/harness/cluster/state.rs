@@ -58,7 +58,7 @@ impl Cluster {
     }
 
     /// Waits until every member that should be up serves, and is connected to every other.
-    pub(super) async fn wait_connected(&self) {
+    pub async fn wait_connected(&self) {
         for index in self.up.iter().copied() {
             self.wait_serving(index).await;
             eventually("the nodes are connected", || async move {
