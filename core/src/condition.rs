@@ -1,26 +1,28 @@
 //! Conditional writes.
 //!
-//! Any replica can take a write, so Starling cannot promise that only one of two concurrent writers finds its condition
-//! met. This would need a total order of all writes, that is, consensus. Instead it promises:
+//! Of the writes that are conditional on one state of a key, at most one is acknowledged (R65):
 //!
-//! 1. A write is not carried out if its condition fails, either on the result of a read with quorum `r` or on the
-//!    coordinator's own copy.
-//! 2. The first reachable primary coordinates all conditional writes of a key, one after another. As long as all nodes
-//!    agree on which primary this is, only one of several concurrent writers succeeds.
-//! 3. When nodes disagree, several writers can succeed. This happens when a primary dies, comes back, is drained or is
-//!    silent for long, when the network is partitioned, and while the ring changes. Their writes are then concurrent
-//!    and become siblings; in a last-write-wins bucket one of them is lost.
+//! 1. The node that receives the write checks the condition on a read with quorum `r` ([`Condition::before_write`]).
+//! 2. The first reachable primary coordinates all conditional writes of a key, and checks each on its own copy. A write
+//!    that fails either check is not stored. In a healthy cluster, all losers end here.
+//! 3. Nodes can disagree on which primary is first, so two coordinators can each let a write through. Therefore each
+//!    primary stores the write, and then gives a *verdict*: whether its copy shows a rival ([`ConditionClaim::is_unopposed_in`]).
+//! 4. The write is acknowledged only if a majority of the primaries sees no rival. Two majorities share a primary, and
+//!    that primary has both writes when it gives the later of its two verdicts.
 //!
-//! A retry of a write that was carried out succeeds, as long as the key remembers the request ([`crate::request`]). A
-//! later retry may be told that its condition is not met.
+//! A write that loses in step 4 stays stored, as a sibling. A write whose quorum needs no majority of the primaries skips
+//! steps 3 and 4.
+//!
+//! A retry is not checked again if the key remembers the request ([`crate::request`]), but it gets new verdicts.
 
 use serde::{Deserialize, Serialize};
 
+use crate::clock::Clock;
 #[doc(hidden)]
 pub use crate::compat::Asked;
 use crate::ids::RequestId;
 use crate::kind::ValueKind;
-use crate::object::{CausalContext, Object};
+use crate::object::{CausalContext, Object, Sibling};
 use crate::request::ValueHash;
 use crate::wall::WallTime;
 
@@ -61,11 +63,44 @@ impl RequestIdentity {
     }
 }
 
+/// What a primary needs for its verdict on a conditional write.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConditionClaim {
+    request: RequestId,
+    /// The writes that the condition has taken into account.
+    checked: Clock,
+}
+
+impl ConditionClaim {
+    /// For a write that the coordinator has just checked, and added to `object`.
+    pub fn of_checked(request: RequestId, object: &Object) -> ConditionClaim {
+        let mut checked = object.clock().clone();
+        let own = object.siblings().iter().filter(|sibling| sibling.request == request);
+        own.for_each(|sibling| checked.remove_from(&sibling.dot));
+        ConditionClaim { request, checked }
+    }
+
+    /// For the retry of a write that is stored already. The coordinator's copy may have got a rival since, so only the
+    /// writer's context counts as checked.
+    pub fn of_repeated(request: RequestId, seen: Clock) -> ConditionClaim {
+        ConditionClaim { request, checked: seen }
+    }
+
+    /// Whether a copy that has stored the write shows no rival. A tombstone is a rival too, because it may have replaced one.
+    ///
+    /// The write's successors can overtake it. They are no rivals if they are in the write's own history, because one
+    /// coordinator has then checked them one after another. So the copies of a key need not travel in order.
+    pub fn is_unopposed_in(&self, copy: &Object) -> bool {
+        let is_known = |sibling: &Sibling| sibling.request == self.request || self.checked.covers(&sibling.dot);
+        let unchecked = copy.clock().entries().filter(|(history, counter)| *counter > self.checked.counter(history));
+        copy.siblings().iter().all(is_known) || unchecked.count() == 1
+    }
+}
+
 impl Condition {
     /// Checks the condition on `found`, the result of the read before the write. Returns the condition that the
     /// coordinator then has to check on its own copy. Returns `None` for a retry of a write that was already carried
-    /// out: a second check could wrongly fail, because the coordinator's copy may lack that write and contain other
-    /// writes.
+    /// out, because the earlier attempt would make the check fail.
     ///
     /// # Errors
     /// [`ConditionNotMet`]
@@ -111,7 +146,53 @@ mod tests {
     use crate::hlc::Hlc;
     use crate::ids::{Birth, DirectoryId};
     use crate::metadata::Metadata;
-    use crate::object::{Sibling, Value};
+    use crate::object::Value;
+
+    /// `before` with a write of this history that replaces all that `before` has.
+    fn after(before: &Object, history: u64, request: u128, value: Value) -> Object {
+        let history = History { directory: DirectoryId(history), birth: Birth(1) };
+        let dot = Dot { history, counter: before.clock().counter(&history) + 1 };
+        let sibling =
+            Sibling { dot, stamp: Hlc::default(), request: RequestId(request), value_hash: value.hash(), value };
+        let mut object = before.clone();
+        object.supersede(&before.seen(), sibling);
+        object
+    }
+
+    fn put(before: &Object, history: u64, request: u128) -> Object {
+        after(before, history, request, Value::live("v".into()))
+    }
+
+    fn merged(one: &Object, other: &Object) -> Object {
+        let mut merged = one.clone();
+        merged.merge(other);
+        merged
+    }
+
+    #[test]
+    fn a_write_of_another_coordinator_is_a_rival_even_after_its_delete_or_a_resolution() {
+        let read = put(&Object::default(), 1, 1);
+        let own = put(&read, 1, 2);
+        let rival = put(&read, 2, 3);
+        let deleted = after(&rival, 2, 4, Value::Tombstone);
+        let resolved = put(&merged(&own, &rival), 1, 5);
+        for claim in [
+            ConditionClaim::of_checked(RequestId(2), &own),
+            ConditionClaim::of_repeated(RequestId(2), read.clock().clone()),
+        ] {
+            let verdicts = [&read, &rival, &deleted, &resolved].map(|held| claim.is_unopposed_in(&merged(held, &own)));
+            assert_eq!(verdicts, [true, false, false, false]);
+        }
+    }
+
+    #[test]
+    fn a_successor_from_the_same_coordinator_and_another_attempt_are_no_rivals() {
+        let read = put(&Object::default(), 3, 1);
+        let own = put(&read, 1, 2);
+        let claim = ConditionClaim::of_checked(RequestId(2), &own);
+        assert!(claim.is_unopposed_in(&put(&own, 1, 3)));
+        assert!(claim.is_unopposed_in(&merged(&own, &put(&read, 2, 2))));
+    }
 
     #[test]
     fn a_repeated_delete_is_recognised_after_a_later_write_has_replaced_its_tombstone() {

@@ -4,7 +4,7 @@
 //! [`coordinate`] works as follows:
 //!
 //! 1. A request that the object remembers is a retry, and changes no sibling (R7). It may add a receipt (R38).
-//!    A request that asks only for a receipt always ends here.
+//!    A request that asks only for a receipt always ends here. A retry that the object may have forgotten is refused (R66).
 //! 2. If a clock has dots that this replica cannot have minted, the data directory was copied, and the write is refused (R3).
 //! 3. The condition of a conditional write has to hold on this copy.
 //! 4. The write gets the next dot of this replica (R2), and a timestamp greater than all that it supersedes (R6).
@@ -26,6 +26,7 @@ use crate::ids::{Birth, RequestId};
 use crate::kind::ValueKind;
 use crate::object::{CausalContext, Object, Sibling, Value};
 use crate::settings::MAX_SIBLINGS;
+use crate::wall::WallTime;
 
 /// A client's write as the coordinator's store applies it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,8 +42,11 @@ pub struct Mutation {
     pub typed: Option<Box<TypedWrite>>,
     /// The highest limits that a bucket can have apply, instead of the bucket's own limits.
     pub exceeds_limits: bool,
-    /// Another attempt of the write may still be under way, so a plain key keeps a receipt (R38).
+    /// Another attempt of the write may still be under way or may follow, so the key keeps a receipt (R38).
     pub is_retry: bool,
+    /// Set if an earlier attempt with this dated id may have been applied (R66). Tombstone GC may have removed all traces
+    /// of a write with a date before this time.
+    pub remembered_since: Option<WallTime>,
     /// Adds no sibling. Succeeds only if the plain key has or gets a receipt of an earlier attempt. If the key has
     /// forgotten that attempt, `seen` must cover the attempt's dot and have its trace.
     pub receipt_only: bool,
@@ -50,6 +54,21 @@ pub struct Mutation {
     pub wall: Hlc,
     /// A random id for the new history, if one has to begin.
     pub fresh_birth: Birth,
+}
+
+impl Mutation {
+    /// Refuses a retry of which the object has no trace, unless the retry is certainly new (R66).
+    pub(crate) fn check_remembered(&self, object: &Object) -> Result<(), WriteRefused> {
+        let is_forgotten = self.remembered_since.is_some_and(|since| is_forgotten(object, self.request, since));
+        if is_forgotten { Err(WriteRefused::Forgotten) } else { Ok(()) }
+    }
+}
+
+/// Whether the object has no trace of a dated request that it may have carried out. See [`Mutation::remembered_since`].
+pub fn is_forgotten(object: &Object, request: RequestId, remembered_since: WallTime) -> bool {
+    let is_old = request.date().is_some_and(|date| date < remembered_since);
+    let is_forgotten = object.may_have_forgotten(request) || (is_old && object.traces_of(request).next().is_none());
+    is_forgotten && !fault::is_on(Fault::ApplyForgottenRetry)
 }
 
 /// Upper limit of [`ObjectLimits::bytes`]. Even the merge of seven objects of this size, one from each replica, fits
@@ -83,6 +102,10 @@ pub enum WriteRefused {
     RequestReused(RequestId),
     #[error("no receipt was stored: the key does not remember this write, or the node cannot store receipts now")]
     NoReceipt,
+    #[error(
+        "the key cannot tell whether an earlier attempt of this write was applied, so the write was not repeated: read the key"
+    )]
+    Forgotten,
     #[error("the key would have {siblings} siblings, over the limit of {limit}: read it and write a resolution")]
     TooManySiblings { siblings: usize, limit: usize },
     #[error(
@@ -128,6 +151,7 @@ pub fn coordinate(
         }
         return Ok(Coordinated::Repeated);
     }
+    write.check_remembered(object)?;
     check_write(object, own_counter.as_ref(), &write, minter)?;
 
     let (dot, next_counter) = minter.mint(*own_counter, write.fresh_birth);

@@ -329,6 +329,22 @@ faults! {
     CollectMark = "collect-mark",
     /// R64: a point counts as whole although the ring has changed since its cut has opened.
     CutAcrossEpochs = "cut-across-epochs",
+    /// Fallbacks count towards a quorum although the request is not sloppy.
+    SloppyByDefault = "sloppy-by-default",
+    /// A default get returns a write that no majority of the primaries holds.
+    GetGoesBack = "get-goes-back",
+    /// R56: a page that may be incomplete is returned although the request does not allow that.
+    IncompletePageAccepted = "incomplete-page-accepted",
+    /// R65: a conditional write is acknowledged without the verdicts of the primaries.
+    IgnoreVerdicts = "ignore-verdicts",
+    /// R65: the retry of a conditional write is acknowledged without verdicts.
+    RetryWinsCondition = "retry-wins-condition",
+    /// R66: a marked attempt is applied although the key may have forgotten an earlier attempt.
+    ApplyForgottenRetry = "apply-forgotten-retry",
+    /// R66: a marked attempt is judged on the coordinator's copy, without a read of a majority.
+    JudgeRetryOnOwnCopy = "judge-retry-on-own-copy",
+    /// A coordinator stores a write although it knows that too few primaries are up.
+    WriteWithoutPrimaries = "write-without-primaries",
 }
 
 impl fmt::Display for Fault {

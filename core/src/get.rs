@@ -12,10 +12,11 @@
 //!    Then it fails, at the deadline at the latest.
 //! 4. Read repair: when every attempt has ended, the merged object is sent to each replica whose reply lacked part of
 //!    it ([`Action::Repair`]). A fallback without a copy is not repaired.
-//! 5. A read with `wait_for_repair` is answered only when a quorum holds the result, so a later read with the same
-//!    quorum cannot return an older result. While the ring changes, the result has to reach a quorum in each layout
-//!    that receives writes. This kind of read starts its repairs after twice the time that its quorum took to reply.
-//!    Replicas that reply or are repaired after that still count.
+//! 5. A read can wait for its repair: it is then answered only when a quorum holds the result ([`GetPlan::holders`]), so a
+//!    later read cannot return an older result. A default get waits for a majority of the primaries ([`is_monotonic`]).
+//!    While the ring changes, the result has to reach a quorum in each layout that receives writes. Such a read starts
+//!    its repairs after twice the time that its quorum took to reply, so a slow third primary hardly delays it. Replicas
+//!    that reply or are repaired after that still count.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,7 +30,7 @@ use crate::ids::NodeId;
 use crate::kind::ValueKind;
 use crate::object::Object;
 use crate::preference::LayoutQuorum;
-use crate::quorum::{Quorum, Tally};
+use crate::quorum::{Quorum, ReplicaCount, Tally};
 use crate::report::{Failure, Outcome, Repair, ReplicaReport, Role};
 use crate::wall::WallTime;
 
@@ -38,6 +39,12 @@ pub use crate::attempt::Candidate;
 /// The maximum number of fallbacks that a read asks for each primary. A write uses the first fallbacks that are up, so
 /// later fallbacks rarely have a copy, and asking them only costs time.
 pub const FALLBACKS_PER_PRIMARY: usize = 2;
+
+/// Whether a get with this quorum must never go back in time. Such a get waits until a majority of the primaries holds
+/// its result, and any later get reads one of these primaries.
+pub fn is_monotonic(quorum: Quorum, copies: ReplicaCount) -> bool {
+    quorum.has_majority_of(copies) && !fault::is_on(Fault::GetGoesBack)
+}
 
 /// What the coordinator knows at the start of a read. All durations count from that start.
 #[derive(Debug, Clone)]
@@ -50,9 +57,9 @@ pub struct GetPlan {
     pub hinted: Vec<HintHolder>,
     /// The quorum in the layout that reads use.
     pub quorum: Quorum,
-    pub wait_for_repair: bool,
-    /// The quorums in the other layouts. Only a read with `wait_for_repair` needs them. Empty unless the ring is
-    /// changing (R16).
+    /// The replicas that must hold the result before the client gets it. None if the read does not wait for its repair.
+    pub holders: Option<Quorum>,
+    /// The same for the other layouts. Empty unless the read waits for its repair and the ring is changing (R16).
     pub repair_quorums: Vec<LayoutQuorum>,
     pub deadline: Duration,
     /// The wall-clock time of the read, for values that expire.
@@ -119,16 +126,18 @@ pub struct Answer {
     /// Whether the quorum was met. Either way, `object` is the merge of all replies.
     pub met: bool,
     pub object: Object,
-    /// The replicas that count towards the quorum. If the read waits for its repair, only those that hold the result.
+    /// The replicas that count towards the quorum. Once a read waits only for its repair, those that hold the result.
     pub counted: Tally,
     pub replicas: Vec<ReplicaReport>,
+    /// The nodes whose replies came after the result was final.
+    pub too_late: Vec<NodeId>,
 }
 
 impl Answer {
-    /// Whether the object includes this node's copy. The result is unreliable for a read with `wait_for_repair`.
+    /// Whether the object includes this node's copy.
     pub fn has_merged(&self, node: NodeId) -> bool {
         let has_replied = |report: &ReplicaReport| matches!(report.outcome, Outcome::Found { .. } | Outcome::NotFound);
-        self.replicas.iter().any(|report| report.node == node && has_replied(report))
+        self.replicas.iter().any(|report| report.node == node && has_replied(report)) && !self.too_late.contains(&node)
     }
 }
 
@@ -154,6 +163,7 @@ pub struct GetMachine {
     attempts: Attempts,
     replies: Vec<Reply>,
     merged: Object,
+    too_late: Vec<NodeId>,
     phase: Phase,
     answered: bool,
     last_step: Duration,
@@ -161,13 +171,14 @@ pub struct GetMachine {
 
 impl GetMachine {
     pub fn start(mut plan: GetPlan) -> (GetMachine, Vec<Action>) {
-        plan.wait_for_repair &= !fault::is_on(Fault::NeverWaitForRepair);
+        plan.holders = plan.holders.filter(|_| !fault::is_on(Fault::NeverWaitForRepair));
         let attempts = Attempts::new(&plan.fallbacks);
         let mut get = GetMachine {
             plan,
             attempts,
             replies: Vec::new(),
             merged: Object::default(),
+            too_late: Vec::new(),
             phase: Phase::Reading,
             answered: false,
             last_step: Duration::ZERO,
@@ -245,6 +256,7 @@ impl GetMachine {
             self.merged.merge(&object);
         } else {
             // The reply is too late for the result, but the replica can still be repaired.
+            self.too_late.push(from);
             self.repair_if_stale(&reply, actions);
         }
         self.replies.push(reply);
@@ -265,7 +277,7 @@ impl GetMachine {
         for node in self.attempts.pending_longer_than(now, self.plan.give_up_after) {
             self.fail(now, node, Failure::NoAnswer, actions);
         }
-        if !self.answered && !self.plan.quorum.is_met(self.useful_tally()) {
+        if !self.answered && !self.has_enough_with(Tally::default()) {
             for node in self.attempts.slow(now) {
                 self.ask_fallback_for(now, node, true, actions);
             }
@@ -321,8 +333,13 @@ impl GetMachine {
 
     /// Whether the read can still succeed if it asks this many more nodes.
     fn is_possible_with(&self, more: Tally) -> bool {
-        self.plan.quorum.is_met(self.useful_tally() + self.attempts.pending() + more)
-            && self.can_be_held_in_other_layouts(more)
+        self.has_enough_with(self.attempts.pending() + more) && self.can_be_held_in_other_layouts(more)
+    }
+
+    /// Whether enough replicas have replied and can hold the result, if this many more nodes reply.
+    fn has_enough_with(&self, more: Tally) -> bool {
+        self.plan.quorum.is_met(self.counted() + more)
+            && self.plan.holders.is_none_or(|holders| holders.is_met(tally(self.useful()) + more))
     }
 
     /// Whether the quorum is met and there is no reason to wait longer. The read waits if the quorum relies on a
@@ -338,8 +355,9 @@ impl GetMachine {
     /// Whether the read does not wait for its repair, or a quorum holds the result already.
     fn needs_no_repair(&self) -> bool {
         let is_met = |layout: &LayoutQuorum| layout.is_met(self.holders().map(|attempt| attempt.node));
-        !self.plan.wait_for_repair
-            || (self.plan.quorum.is_met(self.up_to_date()) && self.plan.repair_quorums.iter().all(is_met))
+        let is_held =
+            |holders: Quorum| holders.is_met(self.up_to_date()) && self.plan.repair_quorums.iter().all(is_met);
+        self.plan.holders.is_none_or(is_held)
     }
 
     /// Whether the repairs can start. Some replica must lack part of the result. Also, every attempt must have ended,
@@ -356,9 +374,13 @@ impl GetMachine {
         settled && self.has_to_repair() && (self.answered || self.may_answer(now))
     }
 
+    fn waits_for_repair(&self) -> bool {
+        self.plan.holders.is_some()
+    }
+
     /// Whether the quorum is met and the client waits only for the repair.
     fn waits_only_for_repair(&self, now: Duration) -> bool {
-        self.plan.wait_for_repair && !self.answered && self.phase == Phase::Reading && self.may_answer(now)
+        self.waits_for_repair() && !self.answered && self.phase == Phase::Reading && self.may_answer(now)
     }
 
     /// When a read that waits for its repair stops waiting for more replies: after twice the time that its quorum took.
@@ -414,9 +436,11 @@ impl GetMachine {
             // Without a quorum nothing is repaired. The next read that meets its quorum repairs the replicas.
             self.phase = Phase::Done;
         }
-        let counted = if self.plan.wait_for_repair { self.up_to_date() } else { self.counted() };
+        let counts_holders = self.waits_for_repair() && self.plan.quorum.is_met(self.counted());
+        let counted = if counts_holders { self.up_to_date() } else { self.counted() };
         let replicas = self.attempts.reports(now);
-        actions.push(Action::Answer(Answer { met, object: self.merged.clone(), counted, replicas }));
+        let too_late = std::mem::take(&mut self.too_late);
+        actions.push(Action::Answer(Answer { met, object: self.merged.clone(), counted, replicas, too_late }));
     }
 
     /// The attempts that count towards the quorum.
@@ -439,11 +463,7 @@ impl GetMachine {
 
     /// The attempts that count, except those whose repair failed.
     fn useful(&self) -> impl Iterator<Item = &Attempt> {
-        self.counting().filter(|attempt| !self.plan.wait_for_repair || !matches!(attempt.repair, Repair::Failed(_)))
-    }
-
-    fn useful_tally(&self) -> Tally {
-        tally(self.useful())
+        self.counting().filter(|attempt| !self.waits_for_repair() || !matches!(attempt.repair, Repair::Failed(_)))
     }
 
     /// The attempts that count and whose replicas hold the result.
@@ -451,8 +471,8 @@ impl GetMachine {
         tally(self.counting().filter(|attempt| self.is_holder(attempt)))
     }
 
-    /// Whether a quorum of each other layout can still hold the result if `more` nodes are asked. Only a read with
-    /// `wait_for_repair` needs these quorums. The nodes left to ask are fallbacks in every layout, so `more` is the
+    /// Whether a quorum of each other layout can still hold the result if `more` nodes are asked. Only a read that
+    /// waits for its repair needs these quorums. The nodes left to ask are fallbacks in every layout, so `more` is the
     /// same in each.
     fn can_be_held_in_other_layouts(&self, more: Tally) -> bool {
         let may_hold = |attempt: &&Attempt| {
@@ -463,7 +483,7 @@ impl GetMachine {
         };
         let nodes: Vec<NodeId> = self.attempts.iter().filter(may_hold).map(|attempt| attempt.node).collect();
         let is_met = |layout: &LayoutQuorum| layout.quorum.is_met(layout.tally(nodes.iter().copied()) + more);
-        !self.plan.wait_for_repair || self.plan.repair_quorums.iter().all(is_met)
+        !self.waits_for_repair() || self.plan.repair_quorums.iter().all(is_met)
     }
 
     fn holders(&self) -> impl Iterator<Item = &Attempt> {

@@ -69,7 +69,7 @@ impl RequestId {
     const DATED: u128 = 0x57a1_d0c5;
     const PART: u64 = (1 << 48) - 1;
 
-    /// An id that says when its request was made. A strict key can then tell a new request from one that it has forgotten.
+    /// An id that says when its request was made. A key can then tell a new request from one that it has forgotten.
     pub fn dated(now: WallTime, random: u64) -> RequestId {
         RequestId(Self::DATED << 96 | u128::from(now.0 & Self::PART) << 48 | u128::from(random & Self::PART))
     }

@@ -272,6 +272,12 @@ impl Object {
         all.filter(|_| !fault::is_on(Fault::ForgetRequests))
     }
 
+    /// Whether the object has no trace of this dated request, but may have dropped one (R66).
+    pub fn may_have_forgotten(&self, request: RequestId) -> bool {
+        let is_in_doubt = request.date().is_some_and(|date| Some(date) <= self.0.requests.dropped_up_to());
+        is_in_doubt && self.traces_of(request).next().is_none()
+    }
+
     /// The traces of the request's superseded attempts. A trace may occur more than once.
     fn superseded_traces_of(&self, request: RequestId) -> impl Iterator<Item = RequestTrace> {
         let without_sibling = self.receipts().filter(move |receipt| {

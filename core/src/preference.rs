@@ -150,6 +150,12 @@ impl Primaries {
         written.iter().skip(skipped).map(of).collect()
     }
 
+    /// A majority of the primaries in the layout that reads use.
+    pub fn read_majority(&self) -> LayoutQuorum {
+        let quorum = Quorum::of_read(Level::Quorum, Level::Quorum, copies_in(self.read()));
+        LayoutQuorum { primaries: self.read().to_vec(), quorum: quorum.expect("a majority is always possible") }
+    }
+
     /// The node's counterpart among `primaries`. The primaries that exist in only one of the two layouts are paired in
     /// order, and a node without a partner gets the first primary. None if the node is itself among `primaries`.
     fn counterpart(&self, node: NodeId, primaries: &[NodeId]) -> Option<NodeId> {
@@ -191,7 +197,7 @@ impl Preference {
         &self.fallbacks
     }
 
-    /// The quorums that a read with `wait_for_repair` needs in the layouts that receive writes but serve no reads.
+    /// The quorums that a read which waits for its repair needs in the layouts that receive writes but serve no reads.
     ///
     /// # Errors
     /// [`InvalidQuorum`] if the layout that reads use can never satisfy the quorum.

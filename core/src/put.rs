@@ -1,5 +1,7 @@
 //! The put machine replicates a client's write until it can be acknowledged (Dynamo, sections 4.5 and 4.6).
 //!
+//! A write does not start if the coordinator knows that too few primaries are up ([`PutPlan::shortage`]).
+//!
 //! 1. The coordinator applies the write to its own copy and syncs it ([`Action::Coordinate`]).
 //! 2. It sends the merged object to all other primaries at once ([`Action::Store`]). The object is sent during the
 //!    coordinator's sync if the store allows that ([`Event::Minted`]), and otherwise after the sync. Primaries that
@@ -8,7 +10,8 @@
 //!    primary. Each node is asked once.
 //! 4. The client gets its answer ([`Action::Answer`]) when the write quorum is met. While the ring changes, the quorum
 //!    has to be met in each layout that receives writes. Until the deadline the answer also waits for the coordinator's
-//!    sync, because the client's next read goes to the coordinator first.
+//!    sync, because the client's next read goes to the coordinator first. A [conditional write](crate::condition) also
+//!    needs the verdicts of a majority of the primaries.
 //! 5. If the quorum becomes impossible, or the deadline passes, the result is [`Verdict::Unknown`], because the copies
 //!    that exist may survive. Even if the quorum is impossible, the machine first waits for nodes that are not yet
 //!    slow, so that the answer can say how many copies there are.
@@ -39,9 +42,36 @@ pub struct PutPlan {
     pub fallbacks: Vec<Candidate>,
     /// One quorum for each layout that receives writes. There are several only while the ring changes (R16).
     pub quorums: Vec<LayoutQuorum>,
+    /// The majority of the primaries that must find a conditional write unopposed (R65). These are the primaries of the
+    /// layout that reads use, because a joining primary may lack a rival.
+    pub judges: Option<LayoutQuorum>,
     pub deadline: Duration,
     /// A node that is silent for this long has failed.
     pub give_up_after: Duration,
+}
+
+/// Too few primaries are up for a write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Shortage {
+    pub needed: usize,
+    pub up: usize,
+    pub down: Vec<NodeId>,
+}
+
+impl PutPlan {
+    /// Why the write cannot reach its quorum. Gossip can be wrong, so `is_down` has to confirm each primary that is
+    /// believed to be down.
+    pub fn shortage(&self, is_down: impl Fn(NodeId) -> bool) -> Option<Shortage> {
+        let doubtful = self.primaries.iter().filter(|primary| primary.believed_down).map(|primary| primary.node);
+        let all_down: Vec<NodeId> = doubtful.filter(|node| is_down(*node)).collect();
+        let shortage_in = |layout: &LayoutQuorum| {
+            let down: Vec<NodeId> = all_down.iter().copied().filter(|node| layout.primaries.contains(node)).collect();
+            let up = layout.primaries.len() - down.len();
+            let needed = layout.quorum.primaries();
+            (up < needed).then_some(Shortage { needed, up, down })
+        };
+        self.quorums.iter().find_map(shortage_in).filter(|_| !fault::is_on(Fault::WriteWithoutPrimaries))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,6 +107,8 @@ pub enum Verdict {
     Acknowledged,
     /// The quorum is not met, and some replicas may have the write.
     Unknown,
+    /// The conditional write is stored, but too many primaries have seen a rival.
+    Opposed,
     /// No replica has the write.
     NothingDone(Refusal),
 }
@@ -95,6 +127,9 @@ pub struct Answer {
 pub struct PutMachine {
     plan: PutPlan,
     attempts: Attempts,
+    /// The primaries that have found a conditional write unopposed.
+    supporters: Vec<NodeId>,
+    is_opposed: bool,
     /// The object has left the coordinator.
     is_sent: bool,
     answered: bool,
@@ -105,7 +140,15 @@ impl PutMachine {
     pub fn start(mut plan: PutPlan) -> (PutMachine, Vec<Action>) {
         let (mut attempts, fallbacks) = (Attempts::new(&[]), std::mem::take(&mut plan.fallbacks));
         attempts.ask_own_store(plan.coordinator, own_role(&plan));
-        let mut put = PutMachine { plan, attempts, is_sent: false, answered: false, last_step: Duration::ZERO };
+        let mut put = PutMachine {
+            plan,
+            attempts,
+            supporters: Vec::new(),
+            is_opposed: false,
+            is_sent: false,
+            answered: false,
+            last_step: Duration::ZERO,
+        };
         put.set_fallbacks(fallbacks);
         (put, vec![Action::Coordinate])
     }
@@ -122,6 +165,16 @@ impl PutMachine {
     pub fn set_fallbacks(&mut self, mut fallbacks: Vec<Candidate>) {
         fallbacks.retain(|candidate| candidate.node != self.plan.coordinator);
         self.attempts.set_fallbacks(fallbacks);
+    }
+
+    /// Records a node's verdict on a conditional write. Call this before the event that says that the node has stored the
+    /// write.
+    pub fn note_verdict(&mut self, by: NodeId, is_unopposed: bool) {
+        if is_unopposed {
+            self.supporters.push(by);
+        } else {
+            self.is_opposed = true;
+        }
     }
 
     /// Handles an event at time `now` and returns what the caller has to do.
@@ -251,14 +304,25 @@ impl PutMachine {
         if self.answered || (self.is_own_copy_pending() && now < self.plan.deadline) {
             return;
         }
-        let is_possible = || self.is_met_by(self.stored().chain(self.attempts.within_reach()));
+        let is_possible = || {
+            self.is_met_by(self.stored().chain(self.attempts.within_reach()))
+                && self.is_supported_with(self.attempts.within_reach())
+        };
         let is_worth_waiting = || self.attempts.iter().any(|a| a.is_pending() && !a.is_slow(now)) || is_possible();
         let one_is_enough = fault::is_on(Fault::AcknowledgeByOne) && self.stored().next().is_some();
-        if one_is_enough || self.is_met_by(self.stored()) {
+        if one_is_enough || (self.is_met_by(self.stored()) && self.is_supported_with(std::iter::empty())) {
             self.answer(now, Verdict::Acknowledged, actions);
         } else if now >= self.plan.deadline || !is_worth_waiting() {
-            self.answer(now, Verdict::Unknown, actions);
+            // Only a write that has its quorum is certain to stay.
+            let has_lost = self.is_opposed && self.is_met_by(self.stored());
+            self.answer(now, if has_lost { Verdict::Opposed } else { Verdict::Unknown }, actions);
         }
+    }
+
+    /// Whether a conditional write has its majority, if these `further` nodes find it unopposed too.
+    fn is_supported_with(&self, further: impl Iterator<Item = NodeId>) -> bool {
+        let supporters = self.supporters.iter().copied().chain(further);
+        self.plan.judges.as_ref().is_none_or(|judges| judges.is_met(supporters)) || fault::is_on(Fault::IgnoreVerdicts)
     }
 
     fn is_met_by(&self, nodes: impl Iterator<Item = NodeId> + Clone) -> bool {
@@ -285,7 +349,15 @@ impl PutMachine {
         let replicas = self.attempts.reports(now);
         let reported = self.first_unmet_by(self.stored()).or(self.plan.quorums.first());
         let layout = reported.expect("at least one layout is written");
-        let (quorum, acknowledged) = (layout.quorum, self.tally(layout, self.stored()));
+        let mut quorum = layout.quorum;
+        let mut acknowledged = self.tally(layout, self.stored());
+        // A primary that is rebuilding stores a conditional write, but gives no verdict.
+        if let Some(judges) =
+            self.plan.judges.as_ref().filter(|_| verdict == Verdict::Unknown && quorum.is_met(acknowledged))
+        {
+            quorum = judges.quorum;
+            acknowledged = judges.tally(self.supporters.iter().copied());
+        }
         actions.push(Action::Answer(Answer { verdict, quorum, acknowledged, replicas }));
     }
 

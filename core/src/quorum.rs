@@ -1,5 +1,8 @@
 //! Quorums: how many replicas a request needs. Every [`Quorum`] value can be met, because its constructors reject an
 //! impossible quorum.
+//!
+//! By default only primaries count, so a read quorum and a write quorum with `r + w > n` share a node. In a *sloppy*
+//! quorum fallbacks count too (Dynamo, section 4.6), and two quorums need not overlap.
 
 use std::fmt;
 use std::str::FromStr;
@@ -85,6 +88,9 @@ pub enum Level {
 }
 
 impl Level {
+    /// As `pr` or `pw`, this level lets fallbacks take the place of all primaries.
+    pub const SLOPPY: Level = Level::Count(0);
+
     /// Limits a number to the number of replicas.
     pub fn within(self, replicas: ReplicaCount) -> Level {
         match self {
@@ -155,7 +161,7 @@ impl TryFrom<(u8, u8)> for Quorum {
 }
 
 impl Quorum {
-    /// The read quorum for `r` and `pr`. By default `r` is a majority and `pr` is 0.
+    /// The read quorum for `r` and `pr`. By default `r` is a majority and `pr` equals `r`.
     ///
     /// # Errors
     /// [`InvalidQuorum`] if an object of `copies` copies can never satisfy the quorum.
@@ -163,7 +169,7 @@ impl Quorum {
         Quorum::of(("r", r), ("pr", pr), copies)
     }
 
-    /// The write quorum for `w` and `pw`. By default `w` is a majority and `pw` is 0.
+    /// The write quorum for `w` and `pw`. By default `w` is a majority and `pw` equals `w`.
     ///
     /// # Errors
     /// [`InvalidQuorum`] if an object of `copies` copies can never satisfy the quorum.
@@ -177,7 +183,8 @@ impl Quorum {
         copies: ReplicaCount,
     ) -> Result<Self, InvalidQuorum> {
         let replicas = all.1.resolve(all.0, copies, copies.majority())?;
-        let primaries = primary.1.resolve(primary.0, copies, 0)?;
+        let by_default = if fault::is_on(Fault::SloppyByDefault) { 0 } else { replicas };
+        let primaries = primary.1.resolve(primary.0, copies, by_default)?;
         if replicas == 0 {
             return Err(InvalidQuorum::Zero { field: all.0 });
         }
@@ -194,6 +201,16 @@ impl Quorum {
         usize::from(self.primaries)
     }
 
+    /// Whether fallbacks count.
+    pub fn is_sloppy(&self) -> bool {
+        self.primaries < self.replicas
+    }
+
+    /// Whether the quorum needs a majority of the primaries. Any two such quorums share a primary.
+    pub fn has_majority_of(&self, copies: ReplicaCount) -> bool {
+        self.primaries >= copies.majority()
+    }
+
     pub fn is_met(&self, tally: Tally) -> bool {
         tally.primaries + tally.fallbacks >= self.replicas() && tally.primaries >= self.primaries()
     }
@@ -203,8 +220,10 @@ impl Quorum {
         let (all, wanted) = (tally.primaries + tally.fallbacks, self.replicas());
         let (primaries, wanted_primaries) = (tally.primaries, self.primaries());
         match (all < wanted, primaries < wanted_primaries) {
-            (true, true) => format!("{all} of {wanted} {verb}, {primaries} of {wanted_primaries} primaries"),
-            (false, true) => format!("{primaries} of {wanted_primaries} primaries {verb}"),
+            (true, true) if self.is_sloppy() => {
+                format!("{all} of {wanted} {verb}, {primaries} of {wanted_primaries} primaries")
+            }
+            (_, true) => format!("{primaries} of {wanted_primaries} primaries {verb}"),
             (_, false) => format!("{all} of {wanted} {verb}"),
         }
     }
@@ -236,7 +255,9 @@ mod tests {
     #[test]
     fn levels_depend_on_the_number_of_replicas() {
         let write = |w: &str, pw: &str| Quorum::of_write(w.parse().unwrap(), pw.parse().unwrap(), copies(3)).unwrap();
-        assert_eq!(write("default", "default"), Quorum { replicas: 2, primaries: 0 });
+        assert_eq!(write("default", "default"), Quorum { replicas: 2, primaries: 2 });
+        assert_eq!(write("one", "default"), Quorum { replicas: 1, primaries: 1 });
+        assert_eq!(write("default", "0"), Quorum { replicas: 2, primaries: 0 });
         assert_eq!(write("quorum", "one"), Quorum { replicas: 2, primaries: 1 });
         assert_eq!(write("all", "all"), Quorum { replicas: 3, primaries: 3 });
         assert_eq!(write("1", "quorum"), Quorum { replicas: 1, primaries: 2 });
@@ -258,6 +279,7 @@ mod tests {
         let quorum = |replicas, primaries| Quorum { replicas, primaries };
         let text = |quorum: Quorum, primaries, fallbacks| quorum.describe_miss(&Tally { primaries, fallbacks }, "did");
         assert_eq!(text(quorum(2, 2), 1, 2), "1 of 2 primaries did");
+        assert_eq!(text(quorum(2, 2), 1, 0), "1 of 2 primaries did");
         assert_eq!(text(quorum(3, 2), 1, 1), "2 of 3 did, 1 of 2 primaries");
         assert_eq!(text(quorum(3, 1), 1, 1), "2 of 3 did");
     }

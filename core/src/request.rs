@@ -1,22 +1,24 @@
 //! Request ids make retries safe (R7): a write that is sent twice is one write.
 //!
 //! 1. A sibling carries the id of its request. When the sibling is superseded, a trace of the request moves to a ring
-//!    buffer in the object, which keeps the [`RING_SIZE`] newest traces.
+//!    buffer in the object, which keeps [`RING_SIZE`] traces.
 //! 2. A coordinator that finds the id among the siblings or in the ring does not write again.
 //! 3. Two replicas that coordinated the same request create two siblings with the same id. Readers see one of them.
-//! 4. A retry that comes after [`RING_SIZE`] later writes were superseded is not recognised. It creates an additional
-//!    sibling, and loses nothing.
-//! 5. A write that is marked as a retry is remembered for longer (`request/receipts.rs`), because its first attempt may
+//! 4. A write that is marked as a retry is remembered for longer (`request/receipts.rs`), because its first attempt may
 //!    wait in a frozen node.
+//! 5. All attempts of a write have the same [dated](RequestId::dated) id. The ring keeps its newest traces, and in its
+//!    first slot the older trace with the latest date. So no dropped trace has a later date than the first slot, whatever
+//!    the clocks show. A retry without a trace is new if its date is later. Otherwise the retry is refused (R66).
+//! 6. A retry with an undated id is never refused. Once the key has forgotten the write, such a retry is a new write.
 //!
 //! A write can supersede siblings that its coordinator never had, because its context comes from another replica. So
 //! contexts carry traces too ([`crate::object::CausalContext`]). The ring buffer therefore depends on the clock alone:
-//! it contains the newest traces of the superseded dots that the clock covers. This keeps objects with equal clocks
-//! equal.
+//! it is chosen from the traces of the superseded dots that the clock covers. This keeps objects with equal clocks equal.
 
 mod encoding;
 mod receipts;
 
+use std::cmp::max_by_key;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -30,8 +32,9 @@ use crate::ids::RequestId;
 use crate::metadata::Metadata;
 use crate::object::ValueOptions;
 use crate::options::Options as _;
+use crate::wall::WallTime;
 
-/// Number of superseded requests that an object remembers.
+/// Number of superseded requests that an object remembers. All but one of them are the newest.
 pub const RING_SIZE: usize = 8;
 
 /// Tells apart different writes with the same request id.
@@ -72,8 +75,8 @@ pub struct RequestTrace {
     pub value_hash: ValueHash,
 }
 
-/// The newest superseded requests of an object. A merge keeps the newest traces of both rings, so it is commutative,
-/// associative and idempotent.
+/// The superseded requests that an object remembers. The choice of traces does not depend on their order of arrival, so a
+/// merge is commutative, associative and idempotent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RequestRing {
     /// The oldest first.
@@ -131,6 +134,11 @@ impl RequestRing {
         self.traces.last().map(|trace| trace.stamp)
     }
 
+    /// No dropped trace has a later date than this. None if no dated trace was dropped.
+    pub(crate) fn dropped_up_to(&self) -> Option<WallTime> {
+        self.traces.first().filter(|_| self.traces.len() == RING_SIZE)?.request.date()
+    }
+
     /// Records that the write with this trace was retried.
     pub(crate) fn add_receipt(&mut self, trace: RequestTrace) {
         self.receipts.add(trace);
@@ -156,12 +164,15 @@ impl RequestRing {
     fn insert(&mut self, trace: RequestTrace) {
         let Err(at) = self.traces.binary_search(&trace) else { return };
         if self.traces.len() < RING_SIZE {
-            self.traces.insert(at, trace);
-        } else if at > 0 {
-            // The new trace replaces the oldest trace in place, so that a full ring needs no larger allocation.
-            self.traces[0] = trace;
-            self.traces[..at].rotate_left(1);
+            return self.traces.insert(at, trace);
         }
+        // Traces are replaced in place, so that a full ring needs no larger allocation.
+        let mut older = trace;
+        if at > 1 {
+            older = std::mem::replace(&mut self.traces[1], trace);
+            self.traces[1..at].rotate_left(1);
+        }
+        self.traces[0] = max_by_key(self.traces[0], older, |trace| (trace.request.date(), *trace));
     }
 
     fn expire_receipts(&mut self) {
@@ -194,6 +205,31 @@ mod tests {
         let mut ring = RequestRing::try_from([1, 3, 5, 7, 9, 11, 13, 15].map(trace).to_vec()).unwrap();
         [8, 4, 8, 2].into_iter().for_each(|stamp| ring.add(trace(stamp)));
         assert_eq!(ring.traces, [4, 5, 7, 8, 9, 11, 13, 15].map(trace));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn no_dropped_trace_has_a_later_date_than_the_ring_says_in_any_order_of_merges(
+            writes in proptest::collection::vec((proptest::option::of(0..20_u64), 0..3_usize), 0..40),
+        ) {
+            let dated = |stamp, date: Option<u64>| match date {
+                Some(date) => RequestTrace { request: RequestId::dated(WallTime(date), stamp), ..trace(stamp) },
+                None => trace(stamp),
+            };
+            let traces: Vec<RequestTrace> = (0..).zip(&writes).map(|(stamp, (date, _))| dated(stamp, *date)).collect();
+            let mut whole = RequestRing::default();
+            let mut parts = [(); 3].map(|()| RequestRing::default());
+            for (trace, (_, part)) in traces.iter().zip(&writes) {
+                whole.add(*trace);
+                parts[*part].add(*trace);
+            }
+            let mut merged = RequestRing::default();
+            parts.iter().rev().for_each(|part| merged.merge(part));
+            proptest::prop_assert_eq!(&merged, &whole);
+            proptest::prop_assert!(traces.iter().rev().take(RING_SIZE - 1).all(|newest| whole.traces.contains(newest)));
+            let dropped = traces.iter().filter(|trace| !whole.traces.contains(trace));
+            proptest::prop_assert!(dropped.filter_map(|trace| trace.request.date()).max() <= whole.dropped_up_to());
+        }
     }
 
     #[test]

@@ -55,9 +55,9 @@ pub enum Setting {
     MaxSiblings,
     /// [`ObjectLimits::bytes`].
     MaxObjectSize,
-    /// Default number of primaries in a read quorum.
+    /// Default number of primaries in a read quorum. 0 makes the quorum sloppy.
     Pr,
-    /// Default number of primaries in a write quorum.
+    /// Default number of primaries in a write quorum. 0 makes the quorum sloppy.
     Pw,
     /// [`HttpDefaults::dw`].
     Dw,
@@ -182,8 +182,8 @@ impl BucketSettings {
             }
             Setting::MaxSiblings => self.max_siblings = Some(read_limit(setting, text, MAX_SIBLINGS)?),
             Setting::MaxObjectSize => self.max_object_size = Some(read_limit(setting, text, MAX_OBJECT_BYTES)?),
-            Setting::Pr => self.pr = Some(read_level(setting, text)?),
-            Setting::Pw => self.pw = Some(read_level(setting, text)?),
+            Setting::Pr => self.pr = Some(read_primaries(setting, text)?),
+            Setting::Pw => self.pw = Some(read_primaries(setting, text)?),
             Setting::Dw => self.http.dw = Some(read_level(setting, text)?),
             Setting::Rw => self.http.rw = Some(read_level(setting, text)?),
             Setting::NodeConfirms => self.http.node_confirms = Some(read_level(setting, text)?),
@@ -214,6 +214,12 @@ impl BucketSettings {
         asked_or(asked, self.pw, replicas)
     }
 
+    /// These settings in a cluster whose quorums are sloppy by default.
+    #[must_use]
+    pub fn sloppy_by_default(self) -> BucketSettings {
+        BucketSettings { pr: self.pr.or(Some(Level::SLOPPY)), pw: self.pw.or(Some(Level::SLOPPY)), ..self }
+    }
+
     /// The bucket's limits. A limit that the bucket does not set is taken from `otherwise`.
     pub fn limits_or(&self, otherwise: ObjectLimits) -> ObjectLimits {
         ObjectLimits {
@@ -236,6 +242,10 @@ fn read_level(setting: Setting, text: &str) -> Result<Level, InvalidSetting> {
         Ok(level @ Level::Count(1..=MAX_REPLICAS)) => Ok(level),
         Ok(Level::Count(_) | Level::Default) | Err(_) => Err(InvalidSetting::Level { setting, text: text.to_owned() }),
     }
+}
+
+fn read_primaries(setting: Setting, text: &str) -> Result<Level, InvalidSetting> {
+    if text.parse() == Ok(Level::SLOPPY) { Ok(Level::SLOPPY) } else { read_level(setting, text) }
 }
 
 fn read_switch(setting: Setting, text: &str) -> Result<bool, InvalidSetting> {

@@ -2,7 +2,7 @@
 //!
 //! 1. A primary coordinates the write, because it has the key's clock. A node that is not a primary, or that is still
 //!    rebuilding its data (R8), forwards the write to a primary. If no primary takes the write, the node coordinates it
-//!    itself, as a fallback.
+//!    itself, as a fallback. Its own copy then counts only towards a sloppy quorum.
 //! 2. A conditional write goes to the first reachable primary, so that all conditional writes of a key pass through one
 //!    node ([`crate::condition`]). An update of a typed key is routed in the same way, so that each increment sees all earlier
 //!    increments.

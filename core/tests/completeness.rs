@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use starling_core::completeness::WriteQuorums;
+use starling_core::completeness::{QuorumUpgrade, WriteDefaults, WriteQuorums};
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::name::{BucketName, BucketType};
 use starling_core::quorum::ReplicaCount;
@@ -23,13 +23,18 @@ fn carts_with(name: &str, level: &str) -> Settings {
     settings
 }
 
-/// Whether so many unreachable primaries and fallbacks of one partition may hide a write.
+fn upgrading(settings: &Settings) -> WriteDefaults<'_> {
+    WriteDefaults { settings, upgrade: QuorumUpgrade::HandingOff }
+}
+
+/// Whether so many unreachable primaries and fallbacks of one partition may hide a write from before the upgrade.
 fn may_hide(settings: &Settings, bucket: &BucketName, primaries: usize, fallbacks: usize) -> bool {
     let (ring, partition) = (ring_of(1..=6), Partition(3));
     let own: Vec<NodeId> = ring.read().primaries(partition, ReplicaCount::DEFAULT).collect();
     let others = (1..=6).map(NodeId).filter(|node| !own.contains(node));
     let unreachable = own.iter().copied().take(primaries).chain(others.take(fallbacks)).collect();
-    WriteQuorums::of_bucket(ring.read(), settings, bucket, partition..=partition).may_hide_writes(&unreachable)
+    WriteQuorums::of_bucket(ring.read(), upgrading(settings), bucket, partition..=partition)
+        .may_hide_writes(&unreachable)
 }
 
 #[test]
@@ -55,7 +60,20 @@ fn the_lowest_quorum_of_a_type_counts_for_its_list_of_buckets() {
     let hidden = |unreachable: u64| {
         let unreachable: BTreeSet<NodeId> = (1..=unreachable).map(NodeId).collect();
         [BucketType::Default, BucketType::Counters, BucketType::Strict]
-            .map(|of| WriteQuorums::of_type(ring.read(), &settings, of).may_hide_writes(&unreachable))
+            .map(|of| WriteQuorums::of_type(ring.read(), upgrading(&settings), of).may_hide_writes(&unreachable))
     };
     assert_eq!([hidden(1), hidden(2)], [[true, false, false], [true, true, false]]);
+}
+
+#[test]
+fn a_weak_bucket_flags_the_list_of_buckets_but_does_not_make_it_fail() {
+    let ring = ring_of(1..=6);
+    let unreachable: BTreeSet<NodeId> = (1..=2).map(NodeId).collect();
+    let hidden = |settings: Settings| {
+        let defaults = WriteDefaults { settings: &settings, upgrade: QuorumUpgrade::Ended };
+        let all = WriteQuorums::of_type(ring.read(), defaults, BucketType::Default);
+        [&all, &all.promised().unwrap()].map(|quorums| quorums.may_hide_writes(&unreachable))
+    };
+    assert_eq!(hidden(Settings::default()), [false, false]);
+    assert_eq!([hidden(carts_with("pw", "0")), hidden(carts_with("w", "one"))], [[true, false]; 2]);
 }

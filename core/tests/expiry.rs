@@ -72,6 +72,7 @@ fn write(number: u64, now: WallTime, seen: CausalContext) -> Mutation {
         typed: None,
         exceeds_limits: false,
         is_retry: false,
+        remembered_since: None,
         receipt_only: false,
         fresh_birth: Birth(number),
     }

@@ -18,7 +18,7 @@ use starling_core::quorum::Quorum;
 use starling_core::report::{Failure, Refusal, Role};
 
 fn waiting(quorum: Quorum) -> GetPlan {
-    GetPlan { wait_for_repair: true, ..read_plan(quorum) }
+    GetPlan { holders: Some(quorum), ..read_plan(quorum) }
 }
 
 fn hinted(primary: u64, holder: u64) -> GetPlan {
@@ -27,7 +27,7 @@ fn hinted(primary: u64, holder: u64) -> GetPlan {
 }
 
 fn r(r: &str) -> Quorum {
-    read_quorum(r, "default", 3)
+    read_quorum(r, "0", 3)
 }
 
 /// A read, step by step.
@@ -92,7 +92,7 @@ fn describe_action(action: &Action) -> String {
         Action::Repair { node, role: Role::Fallback { stands_in_for }, object } => {
             format!("repair {} with {} for {}", name(*node), name_of(object), name(*stands_in_for))
         }
-        Action::Answer(Answer { met, object, counted, replicas }) => {
+        Action::Answer(Answer { met, object, counted, replicas, .. }) => {
             let verdict = if *met { "answer" } else { "no quorum for" };
             format!("{verdict} {} by {}", name_of(object), describe_result(*counted, replicas))
         }
@@ -109,6 +109,18 @@ fn a_read_is_answered_by_its_quorum_and_ends_when_all_have_answered() {
     read.at(3, found(1, version(2)), "");
     assert!(read.0.is_done());
     read.wakes(3, None);
+}
+
+#[test]
+fn a_read_of_all_replicas_waits_only_until_a_majority_holds_its_result() {
+    let majority = read_quorum("default", "default", 3);
+    let mut read =
+        Transcript::plain(GetPlan { holders: Some(majority), ..read_plan(read_quorum("all", "default", 3)) });
+    read.at(1, found(1, version(2)), "");
+    read.at(1, found(2, version(1)), "");
+    read.at(1, found(3, version(1)), "repair n2 with v2, repair n3 with v2");
+    read.at(2, not_repaired(2), "");
+    read.at(3, repaired(3), "answer v2 by 2+0 (n1 found, n2 found, n3 found)");
 }
 
 #[test]

@@ -54,6 +54,7 @@ fn write(request: u64, value: &[u8], seen: &CausalContext, kind: ValueKind) -> M
         typed: None,
         exceeds_limits: false,
         is_retry: false,
+        remembered_since: None,
         receipt_only: false,
         fresh_birth: Birth(NEW + request),
     }

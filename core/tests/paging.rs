@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
+use starling_core::completeness::{QuorumUpgrade, WriteDefaults};
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::paging::{
@@ -55,6 +56,8 @@ struct World {
     lost_disk: Option<usize>,
     /// These nodes were last heard of in the first epoch.
     long_absent: Vec<usize>,
+    /// Without it, the bucket is sloppy.
+    upgrade: Option<QuorumUpgrade>,
 }
 
 struct View<'a>(&'a World, Vec<NodeId>);
@@ -127,14 +130,15 @@ impl World {
             let register = LogDecree::Register { node: view.1[lost], directory: DirectoryId(1) };
             ring = ring.after(&ring.entry(register)).unwrap();
         }
+        let defaults =
+            WriteDefaults { settings: &Settings::default(), upgrade: self.upgrade.unwrap_or(QuorumUpgrade::Running) };
         let reach = match kind {
             Kind::Range => Reach::Quorum { needed: 2, group: &group },
             Kind::Delete => Reach::AllMembers { needed: 2 },
             Kind::Scan => Reach::Listing,
             Kind::Query => Reach::Query,
         };
-        let scope =
-            Scope::of_bucket(&ring, &Settings::default(), group.bucket(), list.partition()..=list.partition(), reach);
+        let scope = Scope::of_bucket(&ring, defaults, group.bucket(), list.partition()..=list.partition(), reach);
         self.excluded.iter().for_each(|node| page.exclude(view.1[*node], Failure::NoAnswer));
         let plan = Plan::new(&scope, &view, page);
         let ms = Duration::from_millis;
@@ -267,6 +271,17 @@ fn a_lost_disk_counts_towards_the_warning_beside_a_node_that_has_been_away_since
             let results = [warns(Some(lost), vec![away]), warns(Some(lost), vec![]), warns(None, vec![away])];
             assert_eq!(results, [true, false, false], "{kind:?} with {lost} lost and {away} away");
         }
+    }
+}
+
+#[test]
+fn a_page_with_a_zone_down_is_complete_by_default_and_refused_while_old_hints_may_exist() {
+    for kind in [Kind::Delete, Kind::Scan, Kind::Query] {
+        let world = |upgrade| World { down: vec![2, 3], upgrade: Some(upgrade), ..World::default() };
+        assert_eq!(world(QuorumUpgrade::Ended).run(kind).result, Ok(false));
+        let refused = world(QuorumUpgrade::HandingOff).run(kind).result.unwrap_err();
+        assert!(refused.may_be_incomplete && refused.failed.len() == 2, "{refused:?}");
+        assert_eq!(world(QuorumUpgrade::HandingOff).run_in(&mut PageState::new(true), kind).result, Ok(true));
     }
 }
 

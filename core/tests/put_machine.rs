@@ -23,6 +23,7 @@ fn plan(quorum: Quorum) -> PutPlan {
         primaries: primaries(),
         fallbacks: fallbacks(),
         quorums: vec![LayoutQuorum { primaries: (1..=3).map(NodeId).collect(), quorum }],
+        judges: None,
         deadline: ms(DEADLINE),
         give_up_after: ms(GIVEN_UP),
     }
@@ -40,7 +41,7 @@ impl Transcript {
     }
 
     fn with_w(w: &str) -> Transcript {
-        Transcript::of(plan(write_quorum(w, "default", 3)))
+        Transcript::of(plan(write_quorum(w, "0", 3)))
     }
 
     #[track_caller]
@@ -78,6 +79,7 @@ fn describe_action(action: &Action) -> String {
             let verdict = match verdict {
                 Verdict::Acknowledged => "acknowledged".to_owned(),
                 Verdict::Unknown => "unknown".to_owned(),
+                Verdict::Opposed => "opposed".to_owned(),
                 Verdict::NothingDone(refusal) => format!("nothing done, the coordinator {refusal}"),
             };
             format!("{verdict} by {}", describe_result(*acknowledged, replicas))
@@ -102,6 +104,44 @@ fn a_write_is_acknowledged_by_its_quorum_and_ends_when_all_have_answered() {
     write.at(3, stored(2), "");
     assert!(write.0.is_done());
     write.wakes(3, None);
+}
+
+#[test]
+fn by_default_a_fallback_takes_a_hint_but_does_not_count() {
+    let mut write = Transcript::of(plan(write_quorum("default", "default", 3)));
+    write.at(1, Event::Coordinated, "store n2, store n3");
+    write.at(2, unreachable(2), "hint n4 for n2");
+    write.at(3, stored(4), "");
+    write.at(4, stored(3), "acknowledged by 2+1 (n1 stored, n2 could not be reached, n3 stored, n4 stored)");
+}
+
+#[test]
+fn a_write_has_a_shortage_only_if_too_many_primaries_are_confirmed_to_be_down() {
+    let shortage = |pw, confirmed: &[u64]| {
+        let mut plan = plan(write_quorum("default", pw, 3));
+        plan.primaries[1..].iter_mut().for_each(|primary| primary.believed_down = true);
+        plan.shortage(|node| confirmed.contains(&node.0)).map(|shortage| (shortage.up, shortage.needed, shortage.down))
+    };
+    assert_eq!(shortage("default", &[2, 3]), Some((1, 2, vec![NodeId(2), NodeId(3)])));
+    assert_eq!([shortage("default", &[2]), shortage("0", &[2, 3])], [None, None]);
+}
+
+#[test]
+fn a_conditional_write_is_acknowledged_only_if_a_majority_finds_it_unopposed() {
+    let plan = plan(write_quorum("default", "default", 3));
+    let mut write = Transcript::of(PutPlan { judges: plan.quorums.first().cloned(), ..plan });
+    write.0.note_verdict(NodeId(1), true);
+    write.at(1, Event::Coordinated, "store n2, store n3");
+    let mut without_verdicts = write.clone();
+    write.0.note_verdict(NodeId(2), false);
+    write.at(2, stored(2), "");
+    for (is_unopposed, verdict) in [(true, "acknowledged"), (false, "opposed")] {
+        let mut write = write.clone();
+        write.0.note_verdict(NodeId(3), is_unopposed);
+        write.at(3, stored(3), &format!("{verdict} by 3+0 (n1 stored, n2 stored, n3 stored)"));
+    }
+    without_verdicts.at(2, stored(2), "");
+    without_verdicts.at(3, stored(3), "unknown by 1+0 (n1 stored, n2 stored, n3 stored)");
 }
 
 #[test]
@@ -133,7 +173,7 @@ fn a_failed_sync_at_the_coordinator_leaves_the_outcome_unknown() {
 
 #[test]
 fn a_primary_that_seems_dead_is_asked_together_with_a_fallback() {
-    let mut plan = plan(write_quorum("2", "default", 3));
+    let mut plan = plan(write_quorum("2", "0", 3));
     plan.primaries[1].believed_down = true;
     let mut write = Transcript::of(plan);
     write.at(1, Event::Coordinated, "store n2, hint n4 for n2, store n3");
@@ -143,7 +183,7 @@ fn a_primary_that_seems_dead_is_asked_together_with_a_fallback() {
 
 #[test]
 fn fallbacks_that_seem_dead_are_asked_last() {
-    let mut plan = plan(write_quorum("2", "default", 3));
+    let mut plan = plan(write_quorum("2", "0", 3));
     plan.fallbacks[0].believed_down = true;
     let mut write = Transcript::of(plan);
     write.at(1, Event::Coordinated, "store n2, store n3");
@@ -264,7 +304,7 @@ fn an_impossible_write_does_not_wait_for_slow_nodes() {
 
 #[test]
 fn after_the_deadline_a_failed_fallback_is_not_replaced() {
-    let mut write = Transcript::of(PutPlan { deadline: ms(10), ..plan(write_quorum("2", "default", 3)) });
+    let mut write = Transcript::of(PutPlan { deadline: ms(10), ..plan(write_quorum("2", "0", 3)) });
     write.at(0, Event::Coordinated, "store n2, store n3");
     write.at(1, stored(2), "acknowledged by 2+0 (n1 stored, n2 stored, n3 pending)");
     let mut impatient = write.clone();
@@ -289,7 +329,7 @@ fn fallbacks_do_not_count_towards_pw() {
 
 #[test]
 fn a_coordinator_that_is_a_fallback_holds_the_first_primarys_hint_itself() {
-    let mut write = Transcript::of(PutPlan { coordinator: NodeId(5), ..plan(write_quorum("2", "default", 3)) });
+    let mut write = Transcript::of(PutPlan { coordinator: NodeId(5), ..plan(write_quorum("2", "0", 3)) });
     write.at(0, Event::Coordinated, "store n1, store n2, store n3");
     write.at(1, unreachable(1), "");
     write.at(2, unreachable(2), "hint n4 for n2");
@@ -304,7 +344,7 @@ fn a_coordinator_that_is_a_fallback_holds_the_first_primarys_hint_itself() {
 
 #[test]
 fn a_fallback_coordinator_holds_the_hint_for_a_slow_or_dead_first_primary() {
-    let mut plan = PutPlan { coordinator: NodeId(5), ..plan(write_quorum("2", "default", 3)) };
+    let mut plan = PutPlan { coordinator: NodeId(5), ..plan(write_quorum("2", "0", 3)) };
     plan.primaries[0].believed_down = true;
     let mut write = Transcript::of(plan);
     write.at(0, Event::Coordinated, "store n1, store n2, store n3");
@@ -313,7 +353,7 @@ fn a_fallback_coordinator_holds_the_hint_for_a_slow_or_dead_first_primary() {
 
 #[test]
 fn a_write_without_its_quorum_is_unknown_at_the_deadline() {
-    let patient = PutPlan { deadline: ms(90), ..plan(write_quorum("all", "default", 3)) };
+    let patient = PutPlan { deadline: ms(90), ..plan(write_quorum("all", "0", 3)) };
     let mut write = Transcript::of(patient);
     write.at(0, Event::Coordinated, "store n2, store n3");
     write.at(1, stored(2), "");
@@ -411,7 +451,7 @@ fn repeated_events_change_nothing() {
 
 #[test]
 fn infinite_timeouts_are_possible() {
-    let mut plan = PutPlan { give_up_after: Duration::MAX, ..plan(write_quorum("all", "default", 3)) };
+    let mut plan = PutPlan { give_up_after: Duration::MAX, ..plan(write_quorum("all", "0", 3)) };
     plan.primaries[1].slow_after = Duration::MAX;
     let mut write = Transcript::of(plan);
     write.at(1, Event::Coordinated, "store n2, store n3");

@@ -10,8 +10,8 @@ use starling_proto::network::Listener;
 use starling_storage::{Health, Store};
 use tracing::Instrument;
 
-use crate::cluster::Cluster;
 use crate::cluster::own_address;
+use crate::cluster::{Cluster, quorum_upgrade};
 use crate::config::{Config, TlsMode};
 use crate::local_store::LocalStore;
 use crate::node::Node;
@@ -133,7 +133,7 @@ pub async fn gossip_parts(
         run: store.run(),
         address: config.advertise.parse::<Address>()?,
         protocol: PROTOCOLS.oldest..=PROTOCOLS.newest,
-        features: config.features().0,
+        features: config.features().0 | quorum_upgrade::announced_at_start(store).0,
         build: ShortText::new(build_id()),
         cluster: store.cluster(),
         layout: store.layout().map(|layout| layout.version()),

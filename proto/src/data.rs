@@ -41,7 +41,7 @@ use crate::transaction::{SnapshotRequest, TransactOutcome, TransactRequest};
 pub const MAX_PAGE: usize = 1000;
 /// How long a node works on a page of a listing. If it has skipped many deleted keys by then, the page ends early.
 pub const PAGE_TIME: Duration = Duration::from_millis(500);
-/// How long a page waits for silent members before it says that it may be incomplete.
+/// How long a page waits for silent members before it counts as possibly incomplete.
 /// The wait is limited to half of the request's timeout.
 pub const SILENT_MEMBER_WAIT: Duration = Duration::from_secs(2);
 
@@ -51,6 +51,11 @@ pub const UNSEEN_CONTEXT: &str = "unseen_context";
 pub const STALE_CONTEXT: &str = "stale_context";
 /// The [kind](OtherError::kind) of the error for a request that needs a newer release on some member.
 pub const UPGRADE_NEEDED: &str = "upgrade_needed";
+
+/// The [kind](OtherError::kind) of the error for a write whose coordinator knows that too few primaries are up.
+pub const TOO_FEW_PRIMARIES: &str = "too_few_primaries";
+/// The [kind](OtherError::kind) of the error for a conditional write that is stored, but has met a rival (R65).
+pub const CONCURRENT_WRITE: &str = "concurrent_write";
 
 #[tarpc::service]
 pub trait DataService {
@@ -101,7 +106,8 @@ pub struct GetRequest {
     pub key: ObjectKey,
     pub r: Level,
     pub pr: Level,
-    /// Answer only after the quorum has stored the returned siblings.
+    /// Answer only after the quorum has stored the returned siblings. A get that needs a majority of the primaries
+    /// waits for that majority anyway.
     pub wait_for_repair: bool,
     pub options: GetOptions,
 }
@@ -223,6 +229,8 @@ starling_core::options! {
         optional 9 => pub is_retry: bool,
         /// Writes no value, and succeeds only if the plain key has or gets a receipt of an earlier attempt (R38).
         required 10 => pub receipt_only: bool,
+        /// The user has chosen this undated id, and may repeat it. The key keeps a receipt from the first attempt on.
+        optional 11 => pub keeps_receipt: bool,
     }
 }
 
@@ -252,6 +260,11 @@ impl PutRequest {
             condition: None,
             options: PutOptions::default(),
         }
+    }
+
+    /// Whether an earlier attempt may have been applied.
+    pub fn is_marked(&self) -> bool {
+        self.options.is_retry || (self.request_id.date().is_some() && !self.options.first_attempt)
     }
 
     pub fn is_delete(&self) -> bool {
@@ -334,13 +347,20 @@ pub struct KeysRequest {
     pub after: Option<Bytes>,
     /// At most [`MAX_PAGE`].
     pub limit: usize,
-    pub options: NoOptions,
+    pub options: ListOptions,
+}
+
+starling_core::options! {
+    pub struct ListOptions {
+        /// A reply that may be incomplete says so, and is not refused.
+        optional 1 => pub allow_incomplete: bool,
+    }
 }
 
 impl KeysRequest {
     /// The first page of all keys of a bucket.
     pub fn new(bucket: BucketName) -> KeysRequest {
-        KeysRequest { bucket, prefix: Bytes::new(), after: None, limit: MAX_PAGE, options: NoOptions {} }
+        KeysRequest { bucket, prefix: Bytes::new(), after: None, limit: MAX_PAGE, options: ListOptions::default() }
     }
 }
 
@@ -366,7 +386,7 @@ starling_core::options! {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BucketsRequest {
     pub bucket_type: BucketType,
-    pub options: NoOptions,
+    pub options: ListOptions,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -96,6 +96,11 @@ impl Features {
     pub const BULK_BACKUPS: Features = Features(1 << 34);
     /// The node takes part in [cuts](starling_core::cut).
     pub const CUTS: Features = Features(1 << 35);
+    /// The node's quorums count only primaries by default. It gives verdicts on conditional writes, and judges retries.
+    pub const PRIMARY_QUORUMS: Features = Features(1 << 36);
+    /// The node holds no hint from the time before all members had [`Features::PRIMARY_QUORUMS`]. This bit describes a
+    /// state, so only gossip announces it.
+    pub const NO_OLD_HINTS: Features = Features(1 << 37);
     /// All features of this build.
     pub const ALL: Features = Features(Features::OTHER_THAN_TYPES.0 | BucketType::FEATURES);
     const OTHER_THAN_TYPES: Features = Features(
@@ -110,6 +115,7 @@ impl Features {
             | Features::REQUEST_MEMORY.0
             | Features::BULK_BACKUPS.0
             | Features::CUTS.0
+            | Features::PRIMARY_QUORUMS.0
             | Features::WATERMARKS.0,
     );
 
@@ -372,8 +378,11 @@ mod tests {
     /// A new bit needs code that waits until all members have it. List the bit here once that code exists.
     #[test]
     fn every_accepted_peer_has_all_features_that_nodes_use_without_a_check() {
-        let checked =
-            Features::TABLE_FENCE.0 | Features::REQUEST_MEMORY.0 | Features::BULK_BACKUPS.0 | Features::CUTS.0;
+        let checked = Features::TABLE_FENCE.0
+            | Features::REQUEST_MEMORY.0
+            | Features::BULK_BACKUPS.0
+            | Features::CUTS.0
+            | Features::PRIMARY_QUORUMS.0;
         assert_eq!(Features(Features::ALL.0 & !checked), compat::releases::PEER_FEATURES);
     }
 

@@ -30,14 +30,21 @@ pub struct QueryRequest {
     /// The most results, at least 1. A page has the same limits as the page of a range.
     pub limit: usize,
     pub contents: RangeContents,
-    pub options: NoOptions,
+    pub options: QueryOptions,
+}
+
+starling_core::options! {
+    pub struct QueryOptions {
+        /// A page that may be incomplete says so, and is not refused.
+        optional 1 => pub allow_incomplete: bool,
+    }
 }
 
 impl QueryRequest {
     /// The first page of values.
     pub fn new(bucket: BucketName, index: IndexName, range: TermRange) -> QueryRequest {
         let contents = RangeContents::Entries { values: true, contexts: false };
-        QueryRequest { bucket, index, range, limit: usize::MAX, contents, options: NoOptions {} }
+        QueryRequest { bucket, index, range, limit: usize::MAX, contents, options: QueryOptions::default() }
     }
 }
 

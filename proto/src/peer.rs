@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::clock::Clock;
+use starling_core::condition::ConditionClaim;
 use starling_core::cut::Cut;
 use starling_core::fault::{self, Fault};
 use starling_core::feed::{LogGap, LogPage};
@@ -52,7 +53,7 @@ pub trait PeerService {
     /// Reads the node's own copy, or only its clock.
     async fn read(request: WithOptions<Read, ReadOptions>) -> Reply<ReadReply>;
     /// Merges the object into the node's own copy. The node answers after the sync.
-    async fn store(request: WithOptions<Store>) -> Reply<()>;
+    async fn store(request: WithOptions<Store, StoreOptions>) -> Reply<(), PeerError, StoreReplyOptions>;
     /// Coordinates a client's write in place of the node that received it.
     async fn forward(request: WithOptions<PutRequest>) -> Reply<PutReply, RequestError>;
     /// Hinted handoff: asks which of these objects the node does not have on disk yet.
@@ -241,6 +242,20 @@ pub struct Store {
     /// The rounds of tombstone GC in the key's partition that had ended before the sender read the object. The receiver refuses
     /// the object if a later round has ended since (R11).
     pub gc_fence: GcFence,
+}
+
+starling_core::options! {
+    pub struct StoreOptions {
+        /// The object has a conditional write, on which the receiver gives its verdict (R65).
+        optional 1 => pub claim: Option<Box<ConditionClaim>>,
+    }
+}
+
+starling_core::options! {
+    pub struct StoreReplyOptions {
+        /// The verdict on the claim. None from a node that may lack acknowledged writes.
+        optional 1 => pub is_unopposed: Option<bool>,
+    }
 }
 
 /// A step of a round of tombstone GC ([`starling_core::tombstone_gc`]).

@@ -30,9 +30,11 @@ pub struct RangeRequest {
 
 starling_core::options! {
     pub struct RangeOptions {
-        /// Asks every member, so that the page has every acknowledged key or says that it may be incomplete. An older node
+        /// Asks every member, so that the page has every acknowledged key or is refused. An older node
         /// ignores this option, and its page has no [`RangePageOptions::may_be_incomplete`].
         optional 1 => pub complete: bool,
+        /// A page that may be incomplete says so, and is not refused.
+        optional 2 => pub allow_incomplete: bool,
     }
 }
 

@@ -40,6 +40,8 @@ starling_core::options! {
         /// A page exceeds `bytes` only for an entry whose key is at most this key. The page ends before any other large
         /// entry, even if the page is then empty. A reader that holds a page of each partition bounds its memory this way.
         optional 1 => pub oversized_up_to: Option<Bytes>,
+        /// A page that may be incomplete says so, and is not refused.
+        optional 2 => pub allow_incomplete: bool,
     }
 }
 

@@ -189,6 +189,7 @@ mod tests {
             typed: None,
             exceeds_limits: false,
             is_retry,
+            remembered_since: None,
             receipt_only: false,
             fresh_birth: Birth(3),
         };

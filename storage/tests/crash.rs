@@ -172,6 +172,7 @@ fn write(store: &Store, name: &str, number: u64, seen: &CausalContext) -> Causal
         typed: None,
         exceeds_limits: false,
         is_retry: false,
+        remembered_since: None,
         receipt_only: false,
         fresh_birth: Birth(rand::random()),
     };

@@ -11,7 +11,7 @@ use crate::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused, check
 use crate::dot_generator::{DotGenerator, OwnCounter};
 use crate::fault::{self, Fault};
 use crate::object::{CausalContext, Object, Sibling, Value};
-use crate::request::ValueHash;
+use crate::request::{RequestTrace, ValueHash};
 use crate::wall::WallTime;
 
 /// The siblings of a key while a write changes them.
@@ -48,6 +48,12 @@ pub(crate) fn apply(
     if typed.attempt == Some(UpdateAttempt::Confirm) && !fault::is_on(Fault::RepeatIncrement) {
         return Err(UpdateRefused::Unconfirmed.into());
     }
+    // No read can rule out that another replica has counted an earlier attempt (R20).
+    let may_have_counted = write.remembered_since.is_some() && typed.is_update() && typed.update.has_increments();
+    if may_have_counted && !fault::is_on(Fault::RepeatIncrement) {
+        return Err(WriteRefused::Forgotten);
+    }
+    write.check_remembered(object)?;
     check_write(object, own_counter.as_ref(), write, minter)?;
     if typed.has_removals() && !object.clock().covers_all(&write.seen.clock) && !fault::is_on(Fault::RemoveOnlyHeld) {
         return Err(UpdateRefused::UnseenContext.into());
@@ -166,6 +172,10 @@ impl<'a> Draft<'a> {
         });
         let time = self.typed.time.for_siblings_of(object);
         after.replace(|old| !kept.contains(&old.dot) && !time.doubts(old), added);
+        if write.is_retry {
+            let EntryHash(value_hash) = EntryHash::of_receipt(self.hash);
+            after.add_receipt(RequestTrace { stamp, request: write.request, value_hash });
+        }
         (after, counter)
     }
 }

@@ -90,6 +90,11 @@ impl EntryHash {
         EntryHash(ValueHash((request.0 & Self::REQUEST) | ((addition as u64) << 1) | u64::from(holds_other_writes)))
     }
 
+    /// Differs from the hashes of all entries of the request, so that its receipt hides none of them.
+    pub fn of_receipt(request: ValueHash) -> EntryHash {
+        EntryHash(ValueHash(request.0 | !Self::REQUEST))
+    }
+
     pub fn is_of(self, request: ValueHash) -> bool {
         (self.0.0 ^ request.0) & Self::REQUEST == 0
     }

@@ -14,7 +14,8 @@
 //!    nodes that have *named* it, which means sent it in their replies (R55). If such a node fails, the step is
 //!    repeated without that node ([`PageState::exclude`]).
 //!
-//! A step *warns* by marking its page as possibly incomplete ([`PageState::may_be_incomplete`]).
+//! A step that may be incomplete is refused. If the request allows an incomplete page, or the bucket's own quorum is weak,
+//! the step *warns* instead, by marking its page ([`PageState::may_be_incomplete`]).
 //!
 //! Steps follow each other until the page is full, or its [`PageClock`] has run out.
 

@@ -16,9 +16,14 @@ pub struct PageState {
     pub(super) excluded: FailedNodes,
     pub(super) awaits_all_fallbacks: bool,
     pub(super) may_be_incomplete: bool,
+    pub(super) allows_incomplete: bool,
 }
 
 impl PageState {
+    pub fn new(allows_incomplete: bool) -> PageState {
+        PageState { allows_incomplete, ..PageState::default() }
+    }
+
     /// Whether any step may have missed acknowledged writes.
     pub fn may_be_incomplete(&self) -> bool {
         self.may_be_incomplete

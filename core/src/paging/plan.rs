@@ -5,12 +5,11 @@ use std::iter::repeat;
 use std::ops::RangeInclusive;
 
 use super::{Coverage, PageState};
-use crate::completeness::WriteQuorums;
+use crate::completeness::{WriteDefaults, WriteQuorums};
 use crate::get::FALLBACKS_PER_PRIMARY;
 use crate::ids::NodeId;
 use crate::name::{BucketName, ObjectKey};
 use crate::ring::{Epoch, Ring};
-use crate::settings::Settings;
 use crate::token::Partition;
 
 /// For each primary, the nodes that may hold writes which it lacks. A primary without such nodes has no entry.
@@ -55,7 +54,7 @@ pub struct Scope<'a> {
     /// Strict keys have no fallbacks.
     has_fallbacks: bool,
     /// None if the step never warns.
-    quorums: Option<WriteQuorums<'a>>,
+    pub(super) quorums: Option<WriteQuorums<'a>>,
 }
 
 /// Why a node is asked. A step over several partitions can ask one node both as a fallback and as a primary.
@@ -93,7 +92,7 @@ pub struct Plan<'a> {
     pub(super) calls: Vec<PlannedCall>,
     hints: HintHolders,
     /// The other nodes that are down or have left. Gossip does not tell their hints.
-    unreachable: BTreeSet<NodeId>,
+    pub(super) unreachable: BTreeSet<NodeId>,
     /// Pairs (away, lost): `lost` has lost its disk or was declared dead after the last epoch that `away` has announced.
     unseen_losses: Vec<(NodeId, NodeId)>,
 }
@@ -101,7 +100,7 @@ pub struct Plan<'a> {
 impl<'a> Scope<'a> {
     pub fn of_bucket(
         ring: &'a Ring,
-        settings: &Settings,
+        defaults: WriteDefaults,
         bucket: &BucketName,
         partitions: RangeInclusive<Partition>,
         reach: Reach<'a>,
@@ -109,7 +108,7 @@ impl<'a> Scope<'a> {
         let layout = ring.read();
         let has_fallbacks = !bucket.properties().uses_paxos();
         let warns = has_fallbacks && !matches!(reach, Reach::Quorum { .. });
-        let quorums = warns.then(|| WriteQuorums::of_bucket(layout, settings, bucket, partitions.clone()));
+        let quorums = warns.then(|| WriteQuorums::of_bucket(layout, defaults, bucket, partitions.clone()));
         let coverage = Coverage::new(layout, layout.replicas_of(bucket), partitions);
         Scope { ring, coverage, reach, has_fallbacks, quorums }
     }
@@ -229,13 +228,18 @@ impl<'a> Plan<'a> {
     ///
     /// A lost disk or a dead member hides nothing by itself, because its writes never arrive. But it may have formed a write
     /// quorum with a node that has been away since before the loss, and that node can still bring the write back.
-    pub(super) fn may_miss_writes(&self, primaries: &BTreeSet<NodeId>, silent: impl Iterator<Item = NodeId>) -> bool {
-        let Scope { ring, coverage, quorums, .. } = self.scope;
+    pub(super) fn may_miss_writes(
+        &self,
+        quorums: &WriteQuorums,
+        primaries: &BTreeSet<NodeId>,
+        silent: impl Iterator<Item = NodeId>,
+    ) -> bool {
+        let Scope { ring, coverage, .. } = self.scope;
         let unheard = silent.chain(self.unreachable.iter().copied());
         let mut unheard: BTreeSet<NodeId> = unheard.filter(|node| !ring.is_dead(*node)).collect();
         let lost = self.unseen_losses.iter().filter(|(away, _)| unheard.contains(away)).map(|(_, lost)| *lost);
         unheard.extend(lost.collect::<Vec<NodeId>>());
-        quorums.as_ref().is_some_and(|all| !coverage.has_majority(primaries) || all.may_hide_writes(&unheard))
+        !coverage.has_majority(primaries) || quorums.may_hide_writes(&unheard)
     }
 
     /// `others` are the members that are up, and are no primaries.

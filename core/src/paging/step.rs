@@ -1,10 +1,12 @@
-//! The state machine of one step: when it asks whom, when it ends, and whether it warns.
+//! The state machine of one step: when it asks whom, when it ends, and whether it warns or is refused.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::plan::{PlannedCall, Turn};
 use super::{FailedNodes, PageState, Plan, Purpose};
+use crate::completeness::WriteQuorums;
+use crate::fault::{self, Fault};
 use crate::ids::NodeId;
 use crate::report::{Failure, Refusal};
 
@@ -12,7 +14,7 @@ use crate::report::{Failure, Refusal};
 pub struct Patience {
     /// The pending nodes are slow once nothing has happened for this long.
     pub slow_after: Duration,
-    /// After this time from its start, a covered step warns instead of waiting.
+    /// After this time from its start, a covered step stops waiting for the nodes that would make it complete.
     pub warn_after: Duration,
 }
 
@@ -61,6 +63,8 @@ pub struct Uncovered {
     pub building: BTreeSet<NodeId>,
     /// The step lacks only slow fallbacks that it has not awaited. The further steps of the page await all fallbacks.
     pub is_worth_repeating: bool,
+    /// Enough primaries have answered, but the page may be incomplete, and the request does not allow that.
+    pub may_be_incomplete: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -226,19 +230,32 @@ impl<'a> StepMachine<'a> {
         let grade = self.grade(|_| false);
         let is_building = |call: &Call| call.state == State::Ended(Outcome::Building);
         let lacks_builds = self.any(is_building) && self.grade(is_building) > grade;
-        if grade > Grade::Uncovered && !lacks_builds {
+        let is_refused = grade == Grade::MayBeIncomplete && self.refuses_incomplete();
+        if grade > Grade::Uncovered && !lacks_builds && !is_refused {
             self.page.may_be_incomplete |= grade == Grade::MayBeIncomplete;
             return Ok(());
         }
         let is_worth_repeating = self.grade(|call| call.state == State::Abandoned) > grade;
         self.page.awaits_all_fallbacks |= is_worth_repeating;
         let building = self.calls.iter().filter(|call| lacks_builds && is_building(call));
+        let unasked = self.plan.unreachable.iter().filter(|_| is_refused).map(|node| (*node, Failure::Unreachable));
+        let failed = self.calls.iter().filter_map(|call| Some((call.planned.node, call.failure()?)));
         Err(Uncovered {
             primaries: self.counting_primaries(&|_| false).len(),
-            failed: self.calls.iter().filter_map(|call| Some((call.planned.node, call.failure()?))).collect(),
+            failed: unasked.chain(failed).collect(),
             building: building.map(|call| call.planned.node).collect(),
             is_worth_repeating,
+            may_be_incomplete: is_refused,
         })
+    }
+
+    /// Whether the step may have missed a write of a bucket that promises complete pages, and the request minds.
+    fn refuses_incomplete(&self) -> bool {
+        if self.page.allows_incomplete || fault::is_on(Fault::IncompletePageAccepted) {
+            return false;
+        }
+        let promised = self.plan.scope.quorums.as_ref().and_then(WriteQuorums::promised);
+        promised.is_some_and(|quorums| self.may_miss_writes(&quorums, &self.counting_primaries(&|_| false), |_| false))
     }
 
     /// The result of the step if the `expected` calls succeed, and no other call does any more.
@@ -249,12 +266,19 @@ impl<'a> StepMachine<'a> {
             return Grade::Uncovered;
         }
         // If an earlier step has set the page's warning, waiting cannot prevent that warning.
-        if !scope.warns() || self.page.may_be_incomplete {
-            return Grade::Complete;
-        }
-        let silent = self.calls.iter().filter(|call| !call.is_complete() && !expected(call));
-        let may_miss_writes = self.plan.may_miss_writes(&primaries, silent.map(|call| call.planned.node));
+        let quorums = scope.quorums.as_ref().filter(|_| !self.page.may_be_incomplete);
+        let may_miss_writes = quorums.is_some_and(|quorums| self.may_miss_writes(quorums, &primaries, expected));
         if may_miss_writes { Grade::MayBeIncomplete } else { Grade::Complete }
+    }
+
+    fn may_miss_writes(
+        &self,
+        quorums: &WriteQuorums,
+        primaries: &BTreeSet<NodeId>,
+        expected: impl Fn(&Call) -> bool,
+    ) -> bool {
+        let silent = self.calls.iter().filter(|call| !call.is_complete() && !expected(call));
+        self.plan.may_miss_writes(quorums, primaries, silent.map(|call| call.planned.node))
     }
 
     fn counting_primaries(&self, expected: &dyn Fn(&Call) -> bool) -> BTreeSet<NodeId> {
@@ -298,9 +322,9 @@ impl Call {
     fn failure(&self) -> Option<Failure> {
         match self.state {
             State::Ended(Outcome::Failed(failure)) => Some(failure),
-            State::Abandoned => Some(Failure::NoAnswer),
+            State::Abandoned | State::Pending | State::Slow => Some(Failure::NoAnswer),
             State::Ended(Outcome::Partial) => Some(Failure::Refused(Refusal::Filling)),
-            State::Unasked | State::Pending | State::Slow | State::Ended(Outcome::Complete | Outcome::Building) => None,
+            State::Unasked | State::Ended(Outcome::Complete | Outcome::Building) => None,
         }
     }
 }

@@ -56,6 +56,7 @@ impl Node {
             wall: Hlc::from_millis(self.now.0),
             exceeds_limits: false,
             is_retry: false,
+            remembered_since: None,
             receipt_only: false,
             fresh_birth: Birth(self.requests),
         }

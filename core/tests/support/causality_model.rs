@@ -320,6 +320,7 @@ impl CausalityModel {
             typed: None,
             exceeds_limits: false,
             is_retry: wall % 3 == 1,
+            remembered_since: None,
             receipt_only: false,
             fresh_birth,
         };

@@ -357,6 +357,7 @@ impl Run {
             typed: None,
             exceeds_limits: false,
             is_retry: false,
+            remembered_since: None,
             receipt_only: false,
             fresh_birth: Birth(self.births),
         };

@@ -166,7 +166,7 @@ impl Scenario {
             fallbacks: (self.primaries..self.nodes.len()).map(candidate).collect(),
             hinted: self.hinted(),
             quorum: self.quorum,
-            wait_for_repair: self.wait_for_repair,
+            holders: self.wait_for_repair.then_some(self.quorum),
             repair_quorums: self.other_layout.iter().cloned().collect(),
             deadline: ms(self.deadline),
             wall: NOW,
@@ -339,7 +339,8 @@ impl<'a> Checker<'a> {
         ensure!(self.answered.is_none(), "it answers twice");
         let replies = merged(self.replies.values().cloned());
         ensure!(answer.object == replies, "the result is not the merge of the replies");
-        let counted = if self.scenario.wait_for_repair { self.up_to_date(&replies) } else { self.counted() };
+        let counts_holders = self.scenario.wait_for_repair && self.scenario.quorum.is_met(self.counted());
+        let counted = if counts_holders { self.up_to_date(&replies) } else { self.counted() };
         ensure!(answer.counted == counted, "it counts {:?} instead of {counted:?}", answer.counted);
         let quorum = self.scenario.quorum;
         if answer.met {

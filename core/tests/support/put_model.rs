@@ -128,6 +128,7 @@ impl Scenario {
             primaries: (0..self.primaries).map(candidate).collect(),
             fallbacks: (self.primaries..self.nodes.len()).map(candidate).collect(),
             quorums: self.layouts.clone(),
+            judges: None,
             deadline: ms(self.deadline),
             give_up_after: ms(self.give_up_after),
         }
@@ -290,6 +291,7 @@ impl<'a> Checker<'a> {
                 ensure!(met, "it acknowledges below the quorum, {stored:?}");
                 ensure!(own.is_some() || now >= ms(self.scenario.deadline), "it does not wait for its own sync");
             }
+            Verdict::Opposed => panic!("the write has no condition"),
             Verdict::NothingDone(refusal) => {
                 let refused = own == Some(&Outcome::Failed(Failure::Refused(refusal)));
                 ensure!(

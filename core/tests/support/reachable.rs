@@ -68,6 +68,7 @@ pub fn states(steps: &[Step], kind: ValueKind) -> Vec<Object> {
                     typed: None,
                     exceeds_limits: false,
                     is_retry: false,
+                    remembered_since: None,
                     receipt_only: false,
                     fresh_birth,
                 };

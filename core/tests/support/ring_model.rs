@@ -125,6 +125,7 @@ fn object_of(write: WriteNumber) -> Object {
         typed: None,
         exceeds_limits: false,
         is_retry: false,
+        remembered_since: None,
         receipt_only: false,
         fresh_birth: Birth(number),
     };

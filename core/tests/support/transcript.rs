@@ -33,7 +33,7 @@ pub fn read_plan(quorum: Quorum) -> GetPlan {
         fallbacks: fallbacks(),
         hinted: vec![],
         quorum,
-        wait_for_repair: false,
+        holders: None,
         repair_quorums: vec![],
         deadline: ms(DEADLINE),
         wall: NOW,

@@ -81,6 +81,7 @@ fn write(value: &str, request: u64, seen: CausalContext) -> Mutation {
         typed: None,
         exceeds_limits: false,
         is_retry: false,
+        remembered_since: None,
         receipt_only: false,
         fresh_birth: Birth(1),
     }

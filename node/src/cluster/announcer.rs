@@ -60,6 +60,7 @@ impl Cluster {
             announcement.catalog = self.store.catalog().checksum();
             announcement.is_drained = self.drained.load(Ordering::Relaxed);
             announcement.standing = standing;
+            announcement.features = self.own_features().0;
         });
     }
 }

@@ -26,6 +26,11 @@ impl Cluster {
         self.common_features().is_some_and(|common| common.include(features))
     }
 
+    /// The features that this node announces now.
+    pub(super) fn own_features(&self) -> Features {
+        Features(self.config.features().0 | self.upgrade.announced().0)
+    }
+
     /// Whether a node with these features would serve the items of deleted tables, or could not read the marks of cuts.
     pub(crate) fn is_too_old_to_join(&self, features: Features) -> bool {
         let has_tables = self.store.catalog().table_names() > 0;
@@ -42,6 +47,7 @@ impl Cluster {
     }
 
     async fn note_features(&self) {
+        self.note_quorum_upgrade();
         let has_old_proposers = self.announced_features().flatten().any(|of| !of.include(Features::REQUEST_MEMORY));
         self.store.expire_requests(retry_window(self.config.reap_after), has_old_proposers);
         let common = self.common_features().filter(|common| common.0 != self.store.recorded_features());
@@ -58,11 +64,11 @@ impl Cluster {
         self.store.ring()?;
         let recorded = Features(self.store.recorded_features());
         let of_peers = self.announced_features().map(|announced| announced.unwrap_or(recorded));
-        Some(of_peers.fold(self.config.features(), |common, of_peer| Features(common.0 & of_peer.0)))
+        Some(of_peers.fold(self.own_features(), |common, of_peer| Features(common.0 & of_peer.0)))
     }
 
     /// For each other member that is not declared dead: its features, if gossip knows them.
-    fn announced_features(&self) -> impl Iterator<Item = Option<Features>> {
+    pub(super) fn announced_features(&self) -> impl Iterator<Item = Option<Features>> {
         let view = self.view();
         let members = self.store.ring().into_iter().flat_map(|ring| {
             ring.members().into_keys().filter(|node| *node != self.id() && !ring.is_dead(*node)).collect::<Vec<_>>()

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use futures::FutureExt as _;
+use starling_core::condition::ConditionClaim;
 use starling_core::distance::RoundTrips;
 use starling_core::get::ReplicaState;
 use starling_core::ids::NodeId;
@@ -32,7 +33,7 @@ use starling_proto::control::RecentRequests;
 use starling_proto::data::WithOptions;
 use starling_proto::hello::Class;
 use starling_proto::liveness::Liveness;
-use starling_proto::peer::{PeerClient, PeerError, Read, ReadOptions, ReadReply, Reply, Store};
+use starling_proto::peer::{PeerClient, PeerError, Read, ReadOptions, ReadReply, Reply, Store, StoreOptions};
 use starling_proto::trace::Trace;
 use starling_proto::{CallContext, RpcError};
 use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore, watch};
@@ -204,9 +205,23 @@ impl Link {
 
     /// Sends an object for the peer to merge. Success means that it is durable. The timeout grows by a second for each MiB.
     pub async fn store(&self, request: Store, trace: Trace, timeout: Duration) -> Result<(), Failure> {
+        self.store_and_judge(request, None, trace, timeout).await.map(drop)
+    }
+
+    /// Like [`Link::store`], and returns whether the peer finds the claim of a conditional write unopposed.
+    pub async fn store_and_judge(
+        &self,
+        request: Store,
+        claim: Option<Box<ConditionClaim>>,
+        trace: Trace,
+        timeout: Duration,
+    ) -> Result<Option<bool>, Failure> {
         let link = self.carrier_of(&request.key, &request.object).ok_or(Failure::Refused(Refusal::TooLarge))?;
         let timeout = timeout + time_to_send(request.object.weight());
-        let call = |client: Arc<PeerClient>, context| async move { client.store(context, request.into()).await };
+        let call = |client: Arc<PeerClient>, context| async move {
+            let reply = client.store(context, WithOptions { body: request, options: StoreOptions { claim } }).await?;
+            Ok(reply.body.map(|()| reply.options.is_unopposed).into())
+        };
         link.timed(&link.writes, trace, timeout, call).await?.map_err(peer_failure)
     }
 

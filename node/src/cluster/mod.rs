@@ -17,6 +17,7 @@ pub mod link;
 mod links;
 pub(crate) mod own_address;
 mod peer_health;
+pub mod quorum_upgrade;
 mod ranking;
 mod recent_calls;
 pub mod standing;
@@ -44,6 +45,7 @@ use tokio::sync::{Mutex as AsyncMutex, watch};
 use crate::cluster::down_since::DownSince;
 use crate::cluster::link::wall_at_start;
 use crate::cluster::links::Links;
+use crate::cluster::quorum_upgrade::UpgradeState;
 use crate::cluster::watermarks::LivingWitness;
 use crate::config::{Config, TlsMode};
 use crate::local_store::LocalStore;
@@ -79,6 +81,7 @@ pub struct Cluster {
     /// True once the peers have had the time to check this run.
     introduced: watch::Sender<bool>,
     witness: LivingWitness,
+    upgrade: UpgradeState,
     stalls: Mutex<Stalls>,
     table_deletions: Mutex<tables::Deletions>,
 }
@@ -109,6 +112,7 @@ impl Cluster {
             excluded: watch::Sender::new(None),
             introduced: watch::Sender::new(false),
             witness: LivingWitness::default(),
+            upgrade: UpgradeState::new(store.recorded_features(), !store.hints().is_empty()),
             stalls: Mutex::new(Stalls::new(Instant::now())),
             table_deletions: Mutex::default(),
             config,
@@ -173,6 +177,11 @@ impl Cluster {
         let has_new_run = || self.connected_run(node).is_some_and(|run| Some(run) != known_run);
         let answers = || self.links.get(node, Class::Peer).is_some_and(|link| link.problem().is_none());
         is_willing || (has_new_run() && answers())
+    }
+
+    /// Whether gossip and the connection agree that a peer is down.
+    pub fn is_known_down(&self, node: NodeId) -> bool {
+        !self.is_available(node) && self.links.get(node, Class::Peer).is_none_or(|link| link.problem().is_some())
     }
 
     /// Whether a node can probably coordinate the requests of background work. A drained node cannot.

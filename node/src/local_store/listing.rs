@@ -295,6 +295,7 @@ mod tests {
             typed: None,
             exceeds_limits: false,
             is_retry: false,
+            remembered_since: None,
             receipt_only: false,
             fresh_birth: Birth(number),
         }

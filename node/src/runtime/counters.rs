@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use starling_core::report::Refusal;
-use starling_proto::data::RequestError;
+use starling_proto::data::{CONCURRENT_WRITE, RequestError, TOO_FEW_PRIMARIES};
+use starling_proto::strict::REQUEST_FORGOTTEN;
 
 macro_rules! counters {
     ($(#[doc = $doc:literal] $name:ident),* $(,)?) => {
@@ -61,6 +62,12 @@ counters! {
     refused_message_size,
     /// Conditional writes whose condition did not hold.
     refused_condition,
+    /// Writes of clients refused because too few primaries were up.
+    refused_too_few_primaries,
+    /// Conditional writes that were stored, but were concurrent with another write.
+    concurrent_writes,
+    /// Retries that were not applied, because their key may have forgotten an earlier attempt.
+    retries_forgotten,
     /// Requests of clients refused as invalid, including those over a limit of their key.
     refused_invalid,
     /// Additional replicas asked because another one was slow.
@@ -136,7 +143,7 @@ counters! {
 }
 
 impl Counters {
-    /// Counts the answer to a client if it is a refusal.
+    /// Counts the answer to a client if it is a refusal, or an error with a counter of its own.
     pub fn note_error(&self, error: &RequestError) {
         if let Some(counter) = self.counter_of(error) {
             counter.add(1);
@@ -156,8 +163,12 @@ impl Counters {
             | RequestError::WriteOutcomeUnknown { .. }
             | RequestError::Incomplete(_)
             | RequestError::Internal(_) => None,
-            // Only the node that made this error knows its reason.
-            RequestError::Other(_) => None,
+            RequestError::Other(other) => match other.kind.as_str() {
+                TOO_FEW_PRIMARIES => Some(&self.refused_too_few_primaries),
+                CONCURRENT_WRITE => Some(&self.concurrent_writes),
+                REQUEST_FORGOTTEN => Some(&self.retries_forgotten),
+                _ => None,
+            },
         }
     }
 
@@ -200,6 +211,8 @@ impl Counter {
 mod tests {
     use std::time::Duration;
 
+    use starling_proto::data::Effect;
+
     use super::*;
 
     #[test]
@@ -213,11 +226,17 @@ mod tests {
             RequestError::Refused(Refusal::Overloaded),
             RequestError::Overloaded { retry_after: Duration::ZERO },
             RequestError::Internal("why".to_owned()),
+            RequestError::other(TOO_FEW_PRIMARIES, Effect::TryElsewhere, "why".to_owned()),
         ];
         errors.iter().for_each(|error| counters.note_error(error));
         let mut counted = counters.snapshot();
         counted.retain(|_, count| *count > 0);
-        let expected = [("refused_disk_full", 1), ("refused_invalid", 1), ("refused_not_serving", 2)];
+        let expected = [
+            ("refused_disk_full", 1),
+            ("refused_invalid", 1),
+            ("refused_not_serving", 2),
+            ("refused_too_few_primaries", 1),
+        ];
         assert_eq!(counted, BTreeMap::from(expected.map(|(name, count)| (name.to_owned(), count))));
     }
 }

@@ -326,9 +326,11 @@ impl DataService for Data {
     async fn buckets(
         self,
         context: CallContext,
-        BucketsRequest { bucket_type, .. }: BucketsRequest,
+        BucketsRequest { bucket_type, options }: BucketsRequest,
     ) -> Result<Listed<Vec<BucketName>>, RequestError> {
-        let list = |coordinator: Arc<Coordinator>, request| coordinator.bucket_listing(request, bucket_type);
+        let list = |coordinator: Arc<Coordinator>, request| {
+            coordinator.bucket_listing(request, bucket_type, options.allow_incomplete)
+        };
         let mut buckets = self.list(context, Verb::ListBuckets, list).await?;
         let rights = self.node.security.rights(&self.caller);
         buckets.body.retain(|bucket| rights.allows(&Need::List(bucket.clone())));

@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use starling_core::condition::ConditionClaim;
 use starling_core::cut::{Cut, CutId};
 use starling_core::feed::{LogGap, LogPage};
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
@@ -39,7 +40,7 @@ use starling_proto::network::BoxedStream;
 use starling_proto::peer::{
     Accept, Compare, Content, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError,
     PeerServiceRequest as Request, PeerServiceResponse as Response, Prepare, PullPage, PulledPage, Read, ReadOptions,
-    ReadReply, Reply, Store, VoteRefused,
+    ReadReply, Reply, Store, StoreReplyOptions, VoteRefused,
 };
 use starling_proto::range::{ReadRange, ReplicaPageOptions};
 use starling_proto::region::Inspect;
@@ -102,7 +103,10 @@ impl Peer {
     fn answer(self, context: CallContext, request: Request) -> BoxFuture<'static, Result<Response, ServerError>> {
         match request {
             Request::Read { request } => respond(Response::Read, self.read(context, request.body, request.options)),
-            Request::Store { request } => respond(Response::Store, self.store(context, request.body)),
+            Request::Store { request } => {
+                let stored = self.store(context, request.body, request.options.claim);
+                stored.map(|stored| Ok(Response::Store(store_reply(stored)))).boxed()
+            }
             Request::Forward { request } => respond(Response::Forward, self.forward(context, request.body)),
             Request::Offer { request } => respond(Response::Offer, self.offer(context, request.body)),
             Request::List { request } => respond(Response::List, self.list(context, request.body)),
@@ -208,16 +212,24 @@ impl Peer {
         .await
     }
 
-    async fn store(self, context: CallContext, request: Store) -> Result<(), PeerError> {
+    async fn store(
+        self,
+        context: CallContext,
+        request: Store,
+        claim: Option<Box<ConditionClaim>>,
+    ) -> Result<Option<bool>, PeerError> {
         let span = self.span("store", &context);
         async move {
             let Store { epoch, key, object, role, gc_fence } = request;
             self.ring(epoch).await?;
             tracing::debug!(?key, ?role, "storing a copy");
             let step = self.step("store", &context);
+            let claimed = claim.map(|claim| (key.clone(), object.clone(), claim));
             let stored = self.node.replica.store(epoch, gc_fence, key, object, role).await.map_err(peer_error);
             step.end_with(&stored);
-            stored
+            stored?;
+            let Some((key, object, claim)) = claimed else { return Ok(None) };
+            Ok(Box::pin(self.node.replica.judge(epoch, key, &object, &claim)).await)
         }
         .instrument(span)
         .await
@@ -576,6 +588,13 @@ fn respond<T>(
     reply: impl Future<Output = T> + Send + 'static,
 ) -> BoxFuture<'static, Result<Response, ServerError>> {
     reply.map(|reply| Ok(method(reply.into()))).boxed()
+}
+
+fn store_reply(stored: Result<Option<bool>, PeerError>) -> Reply<(), PeerError, StoreReplyOptions> {
+    match stored {
+        Ok(is_unopposed) => WithOptions { body: Ok(()), options: StoreReplyOptions { is_unopposed } },
+        Err(error) => Err(error).into(),
+    }
 }
 
 fn range_reply(page: Result<SparsePage, PeerError>) -> Reply<ReplicaPage, PeerError, ReplicaPageOptions> {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use starling_core::condition::ConditionClaim;
 use starling_core::cut::CutId;
+use starling_core::get::ReplicaState;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::report::{Failure, Refusal, Role};
@@ -51,6 +53,15 @@ impl Replica {
             self.counters.hints_taken.add(1);
         }
         Ok(())
+    }
+
+    /// The verdict on a conditional write, after this node has `stored` it (R65). None if the copy may lack a rival.
+    ///
+    /// The copy may have changed since the write was stored. That is safe, because a rival never disappears from it.
+    pub async fn judge(&self, epoch: Epoch, key: ObjectKey, stored: &Object, claim: &ConditionClaim) -> Option<bool> {
+        let (state, copy) = self.store.read_copy(epoch, key).await.ok()?;
+        let copy = copy.filter(|copy| state == ReplicaState::Complete && copy.clock().covers_all(stored.clock()))?;
+        Some(claim.is_unopposed_in(&copy))
     }
 
     /// [`Replica::store`] for many objects. Returns the result of each object when all are durable.

@@ -19,6 +19,8 @@ mod expiry;
 mod feed;
 mod forwarding;
 mod listings;
+mod marked_attempts;
+mod quorums;
 mod reads;
 mod removals;
 mod retries;

@@ -17,12 +17,12 @@ use starling_core::settings::Settings;
 use starling_core::tombstone_gc::GcFence;
 use starling_node::cluster::link::Link;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget};
-use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError};
+use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError, WithOptions};
 use starling_proto::feed::{LogEndReply, ReadLog};
 use starling_proto::liveness::{Liveness, Watched, WhenIdle};
 use starling_proto::peer::{
     Content, List, ListReply, PeerError, PeerServiceRequest as Request, PeerServiceResponse as Response, Read,
-    ReadReply, Store, spawn_client,
+    ReadReply, Store, StoreReplyOptions, spawn_client,
 };
 use starling_proto::{CallContext, calls};
 
@@ -131,7 +131,13 @@ impl Script {
     fn answer(&mut self, request: Request) -> Response {
         match request {
             Request::Read { request } => Response::Read(self.read(&request.body).into()),
-            Request::Store { request } => Response::Store(self.store(request.body).into()),
+            Request::Store { request } => {
+                let key = request.body.key.clone();
+                let body = self.store(request.body);
+                let judged = request.options.claim.zip(self.objects.get(&key));
+                let is_unopposed = judged.map(|(claim, copy)| claim.is_unopposed_in(copy));
+                Response::Store(WithOptions { body, options: StoreReplyOptions { is_unopposed } })
+            }
             Request::Forward { request } => Response::Forward(self.coordinate(&request.body).into()),
             Request::ReadMany { request } => {
                 self.calls.push(Call::ReadMany);

@@ -296,6 +296,15 @@ pub fn delete(key: &ObjectKey) -> PutRequest {
     PutRequest::new(key.clone(), Value::Tombstone, RequestId(rand::random()))
 }
 
+/// The kind of a [`RequestError::Other`].
+#[track_caller]
+pub fn kind_of(written: Result<PutReply, RequestError>) -> String {
+    match written {
+        Err(RequestError::Other(other)) => other.kind,
+        other => panic!("{other:?}"),
+    }
+}
+
 pub fn live(value: &str) -> Value {
     Value::live(value.to_owned().into())
 }
@@ -340,6 +349,7 @@ fn mutation(seen: CausalContext, value: Value) -> coordinate::Mutation {
         typed: None,
         exceeds_limits: false,
         is_retry: false,
+        remembered_since: None,
         receipt_only: false,
         fresh_birth: Birth(rand::random()),
     }

@@ -14,11 +14,14 @@ use starling_core::token::Partition;
 use starling_core::wall::WallTime;
 use starling_proto::data::{
     BucketsRequest, DataServiceRequest, DataServiceResponse, Effect, Expiry, GetReply, GetReplyOptions, GetRequest,
-    KeysPage, KeysRequest, ListingOptions, LocateRequest, OtherError, PutOptions, PutReply, PutReplyOptions,
-    PutRequest, RequestError, SiblingView, Ttl, WithOptions,
+    KeysPage, KeysRequest, ListOptions, ListingOptions, LocateRequest, OtherError, PutOptions, PutReply,
+    PutReplyOptions, PutRequest, RequestError, SiblingView, Ttl, WithOptions,
 };
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart};
+use starling_proto::index::QueryOptions;
+use starling_proto::range::RangeOptions;
 use starling_proto::range::RangePage;
+use starling_proto::scan::ScanOptions;
 use starling_proto::scan::{ScanContents, ScanEntry, ScanPage, ScanPosition, ScanRequest};
 use starling_proto::table::DynamodbRequest;
 use starling_proto::transaction::TransactOutcome;
@@ -131,6 +134,12 @@ fn add_responses(table: &mut Table) {
     table.row("receipt_only", &PutOptions { receipt_only: true, ..PutOptions::default() });
     table.row("exceeds_limits", &PutOptions { exceeds_limits: true, ..PutOptions::default() });
     table.row("adds_up_puts", &GetReplyOptions { adds_up_puts: true });
+    table.heading("options for primary quorums");
+    table.row("keeps_receipt", &PutOptions { keeps_receipt: true, ..PutOptions::default() });
+    table.row("ListOptions", &ListOptions { allow_incomplete: true });
+    table.row("QueryOptions", &QueryOptions { allow_incomplete: true });
+    table.row("ScanOptions, incomplete", &ScanOptions { allow_incomplete: true, ..ScanOptions::default() });
+    table.row("RangeOptions, incomplete", &RangeOptions { allow_incomplete: true, ..RangeOptions::default() });
     table.heading("options for TTLs");
     table.row("extends_ttl", &PutOptions { extends_ttl: true, ..PutOptions::default() });
     table.row("ttl_ignored", &PutReplyOptions { ttl_ignored: true, ..PutReplyOptions::default() });

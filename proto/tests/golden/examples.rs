@@ -95,6 +95,7 @@ pub fn object() -> Object {
             typed: None,
             exceeds_limits: false,
             is_retry: false,
+            remembered_since: None,
             receipt_only: false,
             fresh_birth: Birth(3),
         };

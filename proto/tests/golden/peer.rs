@@ -165,6 +165,10 @@ fn the_peer_service_has_not_changed() {
     table.heading("fingerprints in reads");
     table.row("ReadOptions", &starling_proto::peer::ReadOptions { takes_fingerprint: true });
     table.row("Content", &Content::Fingerprint(starling_core::tree::Fingerprint(7)));
+    table.heading("verdicts on conditional writes");
+    let claim = starling_core::condition::ConditionClaim::of_repeated(starling_core::ids::RequestId(5), clock());
+    table.row("StoreOptions", &starling_proto::peer::StoreOptions { claim: Some(Box::new(claim)) });
+    table.row("StoreReplyOptions", &starling_proto::peer::StoreReplyOptions { is_unopposed: Some(false) });
     crate::transaction::add_steps(&mut table);
     crate::transaction::add_replies(&mut table);
     table.compare("peer.golden");

@@ -45,7 +45,7 @@ pub fn add_enums(table: &mut Table) {
         Entries => RangeContents::Entries { values: false, contexts: true },
     });
     table.heading("options of ranges");
-    table.row("RangeOptions", &RangeOptions { complete: true });
+    table.row("RangeOptions", &RangeOptions { complete: true, ..RangeOptions::default() });
     table.row("RangePageOptions", &RangePageOptions { may_be_incomplete: Some(true) });
     table.row("ReadRangeOptions", &ReadRangeOptions { omit: Omit::Tombstones });
     table.row(

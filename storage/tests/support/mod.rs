@@ -169,6 +169,7 @@ pub fn put(n: u64, value: &str) -> Mutation {
         typed: None,
         exceeds_limits: false,
         is_retry: false,
+        remembered_since: None,
         receipt_only: false,
         fresh_birth: Birth(n),
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use starling_core::completeness::WriteQuorums;
+use starling_core::completeness::{WriteDefaults, WriteQuorums};
 use starling_core::name::{BucketName, BucketType};
 use starling_core::paging::{PageState, Scope};
 use starling_core::region::Patterns;
@@ -29,7 +29,7 @@ impl Coordinator {
     /// # Errors
     /// [`RequestError::Incomplete`] if too few nodes answer, [`RequestError::Invalid`] if there are too many buckets.
     pub async fn list_buckets(self: Arc<Self>, request: Request) -> Result<Vec<BucketName>, RequestError> {
-        Ok(self.select_buckets(request, Selection::All).await?.body)
+        Ok(self.select_buckets(request, Selection::All, PageState::default()).await?.body)
     }
 
     /// The buckets of one type.
@@ -37,28 +37,29 @@ impl Coordinator {
         self: Arc<Self>,
         request: Request,
         bucket_type: BucketType,
+        allow_incomplete: bool,
     ) -> Result<Listed<Vec<BucketName>>, RequestError> {
         if bucket_type.properties().holds_items() {
             return self.table_buckets(&request).boxed().await.map(Listed::from);
         }
-        self.select_buckets(request, Selection::OfType(bucket_type)).boxed().await
+        self.select_buckets(request, Selection::OfType(bucket_type), PageState::new(allow_incomplete)).boxed().await
     }
 
-    /// The buckets that a link with these patterns replicates.
+    /// The buckets that a link with these patterns replicates. The caller has to check whether the listing may be incomplete.
     pub(crate) async fn linked_bucket_listing(
         self: Arc<Self>,
         request: Request,
         patterns: &Patterns,
     ) -> Result<Listed<Vec<BucketName>>, RequestError> {
-        self.select_buckets(request, Selection::Linked(patterns)).boxed().await
+        self.select_buckets(request, Selection::Linked(patterns), PageState::new(true)).boxed().await
     }
 
     async fn select_buckets(
         &self,
         mut request: Request,
         selection: Selection<'_>,
+        mut page: PageState,
     ) -> Result<Listed<Vec<BucketName>>, RequestError> {
-        let mut page = PageState::default();
         let mut all = loop {
             match self.stored_buckets(&request, selection, &mut page).await {
                 Ok(all) => break all,
@@ -86,11 +87,12 @@ impl Coordinator {
         page: &mut PageState,
     ) -> Result<BTreeSet<BucketName>, StepError> {
         let layout = request.ring.read();
-        let settings = self.cluster.store.settings();
+        let defaults =
+            WriteDefaults { settings: &self.cluster.store.settings(), upgrade: self.cluster.quorum_upgrade() };
         let quorums = match selection {
             Selection::All => None,
-            Selection::OfType(bucket_type) => Some(WriteQuorums::of_type(layout, &settings, bucket_type)),
-            Selection::Linked(patterns) => Some(WriteQuorums::of_buckets(layout, &settings, |it| patterns.include(it))),
+            Selection::OfType(bucket_type) => Some(WriteQuorums::of_type(layout, defaults, bucket_type)),
+            Selection::Linked(patterns) => Some(WriteQuorums::of_buckets(layout, defaults, |it| patterns.include(it))),
         };
         let scope = Scope::of_buckets(&request.ring, quorums);
         let gathered = self.gather(request, &scope, page, &|replica, _, _| replica.buckets().boxed()).await;

@@ -12,12 +12,14 @@ use starling_core::ids::{Birth, NodeId, RequestId};
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, Sibling};
-use starling_core::put::{Answer, Candidate, PutPlan, Verdict};
+use starling_core::put::{Answer, Candidate, PutPlan, Shortage, Verdict};
 use starling_core::quorum::{Level, Quorum};
 use starling_core::replica::Minted;
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
-use starling_proto::data::{Expiry, PutReply, PutReplyOptions, PutRequest, RequestError};
+use starling_proto::data::{
+    CONCURRENT_WRITE, Effect, Expiry, PutReply, PutReplyOptions, PutRequest, RequestError, TOO_FEW_PRIMARIES,
+};
 use tokio::sync::oneshot;
 
 use crate::cluster::Cluster;
@@ -41,6 +43,7 @@ pub(super) struct WriteTerms {
     w: Level,
     pw: Level,
     quorum: Quorum,
+    needs_verdicts: bool,
 }
 
 impl WriteTerms {
@@ -62,6 +65,9 @@ impl Coordinator {
         own_copy: OwnCopy,
     ) -> Result<PutReply, RequestError> {
         let ring = Arc::clone(&request.ring);
+        if own_copy == OwnCopy::Unchecked && self.must_look_for_attempts(&put) {
+            Box::pin(self.look_for_attempts(&request, &put)).await?;
+        }
         // However small a typed write is, it holds a copy of the whole key until the last replica has answered.
         let has_entries = put.key.bucket().properties().has_entries();
         let held = if has_entries { Box::pin(self.prepare_own_copy(&request, &put, own_copy)).await? } else { 0 };
@@ -105,10 +111,17 @@ impl Coordinator {
         if seen.requests.has_receipts() && !self.cluster.config.retry_receipts {
             seen.requests.drop_receipts();
         }
+        let needs_verdicts = put.condition.is_some() && self.needs_verdicts(request, &put)?;
+        let typed = typed_write(&put, time)?;
+        let remembered_since = self.remembered_since(&put, time.now);
+        // A typed key keeps a receipt only for a user's own id.
+        let is_plain_retry =
+            typed.is_none() && (put.options.is_retry || put.options.receipt_only || remembered_since.is_some());
         let write = Mutation {
-            typed: typed_write(&put, time)?,
+            typed,
             seen,
-            is_retry: (put.options.is_retry || put.options.receipt_only) && self.cluster.config.retry_receipts,
+            is_retry: (is_plain_retry || put.options.keeps_receipt) && self.cluster.config.retry_receipts,
+            remembered_since,
             receipt_only: put.options.receipt_only,
             value: put.value,
             request: put.request_id,
@@ -119,7 +132,18 @@ impl Coordinator {
             fresh_birth: Birth(rand::random()),
         };
         Ok((
-            WriteTerms { key: put.key, kind, request_id: put.request_id, time, updates, returns_clock, w, pw, quorum },
+            WriteTerms {
+                key: put.key,
+                kind,
+                request_id: put.request_id,
+                time,
+                updates,
+                returns_clock,
+                w,
+                pw,
+                quorum,
+                needs_verdicts,
+            },
             write,
         ))
     }
@@ -141,6 +165,11 @@ impl Coordinator {
                 // refusals.
                 self.counters.requests_refused.add(u64::from(refusal == Refusal::Overloaded));
                 Err(RequestError::Refused(refusal))
+            }
+            (Verdict::Opposed, _) => {
+                let message = "the write is stored, but it was concurrent with another write of the key, so its condition \
+                               is not confirmed: read the key, and resolve its siblings";
+                Err(RequestError::other(CONCURRENT_WRITE, Effect::OutcomeUnknown, message.to_owned()))
             }
             (Verdict::Unknown, _) | (Verdict::Acknowledged, None) => {
                 self.counters.quorums_missed.add(1);
@@ -171,7 +200,7 @@ impl Coordinator {
     /// The bucket's defaults are applied again for each ring, because the number of replicas may have changed.
     fn write_levels(&self, request: &Request, put: &PutRequest) -> (Level, Level) {
         let copies = request.ring.read().replicas_of(put.key.bucket());
-        let settings = self.cluster.store.bucket_settings(&put.key);
+        let settings = self.cluster.bucket_settings(&put.key);
         (settings.w_for(put.w, copies), settings.pw_for(put.pw, copies))
     }
 
@@ -179,6 +208,12 @@ impl Coordinator {
         let copies = request.ring.read().replicas_of(put.key.bucket());
         let (w, pw) = self.write_levels(request, put);
         Quorum::of_write(w, pw, copies).map_err(invalid)
+    }
+
+    /// Whether a majority of the primaries has to confirm the condition of this write (R65).
+    pub(super) fn needs_verdicts(&self, request: &Request, put: &PutRequest) -> Result<bool, RequestError> {
+        let copies = request.ring.read().replicas_of(put.key.bucket());
+        Ok(self.write_quorum(request, put)?.has_majority_of(copies) && self.cluster.has_primary_quorums())
     }
 
     /// Refuses a write that is ordered by time if this node's clock is too far ahead, because the write would win over
@@ -204,6 +239,9 @@ fn stands_alone(object: &Object, request: RequestId) -> bool {
 
 impl Task {
     /// The plan has no fallbacks yet. `replicate` adds them when they may be needed.
+    ///
+    /// # Errors
+    /// [`TOO_FEW_PRIMARIES`] if the write is known to miss its quorum.
     pub(super) fn write_plan(
         &self,
         cluster: &Cluster,
@@ -211,13 +249,29 @@ impl Task {
         candidate: impl FnMut(NodeId) -> Candidate,
     ) -> Result<PutPlan, RequestError> {
         let primaries = self.request.ring.primaries(&self.key);
-        Ok(PutPlan {
+        let plan = PutPlan {
             coordinator: cluster.id(),
             primaries: primaries.all().into_iter().map(candidate).collect(),
             fallbacks: Vec::new(),
             quorums: primaries.write_quorums(terms.w, terms.pw).map_err(invalid)?,
+            judges: terms.needs_verdicts.then(|| primaries.read_majority()),
             deadline: self.time_limit(),
             give_up_after: cluster.config.replica_timeout,
-        })
+        };
+        match plan.shortage(|node| cluster.is_known_down(node)) {
+            Some(shortage) => Err(self.too_few_primaries(cluster, &shortage)),
+            None => Ok(plan),
+        }
+    }
+
+    /// This node may be the one that is cut off, so the client tries other nodes.
+    fn too_few_primaries(&self, cluster: &Cluster, Shortage { needed, up, down }: &Shortage) -> RequestError {
+        let down = cluster.names_in(&self.request.ring, down).join(", ");
+        let message = format!(
+            "too few primaries are up: {up} of the {needed} that the write needs; {} cannot reach {down}. Nothing was \
+             written. With a sloppy quorum, fallbacks take the write, but reads can miss it until it is handed off",
+            cluster.config.name
+        );
+        RequestError::other(TOO_FEW_PRIMARIES, Effect::TryElsewhere, message)
     }
 }

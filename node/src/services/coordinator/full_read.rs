@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use starling_core::get::{Action, Answer, Event, GetMachine, GetPlan, HintHolder};
+use starling_core::get::{Action, Answer, Event, GetMachine, GetPlan, HintHolder, is_monotonic};
 use starling_core::ids::NodeId;
 use starling_core::object::Object;
 use starling_core::preference::PreferenceList;
-use starling_core::quorum::{InvalidQuorum, Quorum};
+use starling_core::quorum::{InvalidQuorum, Level, Quorum};
 use starling_core::report::{Failure, Refusal, Role};
 use starling_proto::data::{GetRequest, RequestError};
 use starling_proto::hello::Class;
@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 
 use crate::local_store::store_failure;
 use crate::services::coordinator::calls_in_flight::CallsInFlight;
+use crate::services::coordinator::get::ReadPurpose;
 use crate::services::coordinator::{Coordinator, Request, Task, invalid};
 use crate::support::admission::Admitted;
 use crate::support::telemetry::labels::LegCall;
@@ -26,6 +27,7 @@ use crate::support::telemetry::labels::LegCall;
 impl Coordinator {
     pub(super) async fn full_read(
         self: &Arc<Self>,
+        purpose: ReadPurpose,
         request: Request,
         get: GetRequest,
         quorum: Quorum,
@@ -33,7 +35,7 @@ impl Coordinator {
         fast_read_took: Duration,
     ) -> Result<Answer, RequestError> {
         let task = Task::begin(self, request, get.key.clone(), |link| &link.reads)?;
-        let plan = task.read_plan(self, &get, quorum, fast_read_took).map_err(invalid)?;
+        let plan = task.read_plan(self, purpose, &get, quorum, fast_read_took).map_err(invalid)?;
         self.counters.reads_coordinated.add(1);
         let ((reply, answer), coordinator) = (oneshot::channel(), Arc::clone(self));
         // The request holds its admission until the last repair has ended.
@@ -58,12 +60,19 @@ impl Task {
     fn read_plan(
         &self,
         coordinator: &Coordinator,
+        purpose: ReadPurpose,
         get: &GetRequest,
         quorum: Quorum,
         fast_read_took: Duration,
     ) -> Result<GetPlan, InvalidQuorum> {
         let preference = self.request.ring.preference(&self.key);
-        let repair_quorums = get.wait_for_repair.then(|| preference.repair_quorums(get.r, get.pr)).transpose()?;
+        let copies = self.request.ring.read().replicas_of(self.key.bucket());
+        let holders = if get.wait_for_repair {
+            Some((get.r, get.pr))
+        } else {
+            (purpose == ReadPurpose::Get && is_monotonic(quorum, copies)).then_some((Level::Quorum, Level::Quorum))
+        };
+        let repair_quorums = holders.map(|(r, pr)| preference.repair_quorums(r, pr)).transpose()?;
         let (reads, primaries) = (preference.reads(), preference.primaries());
         let fallbacks: Vec<NodeId> =
             reads.fallbacks().iter().copied().filter(|fallback| !primaries.contains(*fallback)).collect();
@@ -91,7 +100,7 @@ impl Task {
             fallbacks,
             hinted,
             quorum,
-            wait_for_repair: repair_quorums.is_some(),
+            holders: holders.map(|(r, pr)| Quorum::of_read(r, pr, copies)).transpose()?,
             repair_quorums: repair_quorums.unwrap_or_default(),
             deadline: self.time_limit(),
             wall: coordinator.cluster.expiry_time().now,

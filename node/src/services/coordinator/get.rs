@@ -2,7 +2,8 @@
 //!
 //! 1. **Coordinate** (here): work out the quorum, and admit the request. Any node coordinates a read, so nothing is routed.
 //! 2. **Fast read** (`fast_read.rs`): compare this node's copy with the clocks of as few peers as the quorum needs.
-//! 3. **Full read** (`full_read.rs`), if the fast read has no result: ask all primaries, merge, and repair.
+//! 3. **Full read** (`full_read.rs`), if the fast read has no result: ask all primaries, merge, and repair. A default get
+//!    is answered once a majority of the primaries holds its result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,6 +29,15 @@ pub struct Found {
     pub answer: Answer,
     pub quorum: Quorum,
     signer: ContextSigner,
+}
+
+/// What a read is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReadPurpose {
+    /// A client sees the result, so a later read must not return an older one.
+    Get,
+    /// A step of another request, which waits for no repair unless it asks for that.
+    Step,
 }
 
 impl Found {
@@ -74,25 +84,43 @@ impl Coordinator {
         }
     }
 
-    /// Reads a key, for a get or as a step of a write.
+    /// Reads a key like a get, but counts no metrics of gets.
     ///
     /// # Errors
     /// [`RequestError`].
     pub async fn read(self: Arc<Self>, request: Request, get: GetRequest) -> Result<Found, RequestError> {
+        self.read_as(ReadPurpose::Get, request, get).await
+    }
+
+    /// Reads a key as a step of a write. The write replicates what it needs, so the read waits for no repair.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn read_for_write(self: Arc<Self>, request: Request, get: GetRequest) -> Result<Found, RequestError> {
+        self.read_as(ReadPurpose::Step, request, get).await
+    }
+
+    async fn read_as(
+        self: Arc<Self>,
+        purpose: ReadPurpose,
+        request: Request,
+        get: GetRequest,
+    ) -> Result<Found, RequestError> {
         if get.key.bucket().properties().uses_paxos() {
             return self.strict_get(request, get).boxed().await;
         }
-        self.read_quorum_of_replicas(request, &get).await
+        self.read_quorum_of_replicas(purpose, request, &get).await
     }
 
     /// Repeats the read when a newer ring is in effect.
     pub(super) async fn read_quorum_of_replicas(
         self: &Arc<Self>,
+        purpose: ReadPurpose,
         mut request: Request,
         get: &GetRequest,
     ) -> Result<Found, RequestError> {
         loop {
-            let read = self.coordinate_read(&request, get).await;
+            let read = self.coordinate_read(purpose, &request, get).await;
             match self.retry_by_newer_ring(&request, read.as_ref().err()).await {
                 Some(newer) => request = newer,
                 None => return read.map_err(|error| self.error_of_read(error)),
@@ -101,7 +129,12 @@ impl Coordinator {
     }
 
     /// Reads from replicas until the quorum is met or cannot be met. Read repair continues after that.
-    async fn coordinate_read(self: &Arc<Self>, request: &Request, get: &GetRequest) -> Result<Found, RequestError> {
+    async fn coordinate_read(
+        self: &Arc<Self>,
+        purpose: ReadPurpose,
+        request: &Request,
+        get: &GetRequest,
+    ) -> Result<Found, RequestError> {
         let (r, pr, quorum) = self.read_quorum(request, get)?;
         let (mut admitted, began) = (self.admission.admit(0)?, Instant::now());
         let answer = match self.fast_read(request, get, quorum, &mut admitted).await? {
@@ -111,7 +144,7 @@ impl Coordinator {
             }
             None => {
                 let get = GetRequest { r, pr, ..get.clone() };
-                Box::pin(self.full_read(request.clone(), get, quorum, admitted, began.elapsed())).await?
+                Box::pin(self.full_read(purpose, request.clone(), get, quorum, admitted, began.elapsed())).await?
             }
         };
         self.admission.note_answered(began);
@@ -127,7 +160,7 @@ impl Coordinator {
         self.check_served(get.key.bucket())?;
         let copies = request.ring.read().replicas_of(get.key.bucket());
         // The bucket's defaults are applied again for each ring, because the number of replicas may have changed.
-        let settings = self.cluster.store.bucket_settings(&get.key);
+        let settings = self.cluster.bucket_settings(&get.key);
         let (r, pr) = (settings.r_for(get.r, copies), settings.pr_for(get.pr, copies));
         Ok((r, pr, Quorum::of_read(r, pr, copies).map_err(invalid)?))
     }

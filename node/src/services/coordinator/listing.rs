@@ -45,7 +45,7 @@ impl Coordinator {
         let limit = keys.limit.clamp(1, MAX_PAGE);
         keys.limit = limit;
         let mut clock = page_clock(&request);
-        let mut state = PageState::default();
+        let mut state = PageState::new(keys.options.allow_incomplete);
         let mut page = self.list_step(&mut request, &keys, limit, &mut state).await?;
         let mut records = limit;
         while page.next.is_some() && page.keys.len() < limit && clock.begin_step(Instant::now(), true) {
@@ -105,8 +105,7 @@ impl Coordinator {
         state: &mut PageState,
     ) -> Result<KeysPage, StepError> {
         let ring = &request.ring;
-        let settings = self.cluster.store.settings();
-        let scope = Scope::of_bucket(ring, &settings, &keys.bucket, Coverage::ALL_PARTITIONS, Reach::Listing);
+        let scope = self.scope_of(ring, &keys.bucket, Coverage::ALL_PARTITIONS, Reach::Listing);
         let list = List {
             epoch: ring.epoch(),
             bucket: keys.bucket.clone(),
@@ -197,6 +196,7 @@ mod tests {
                 typed: None,
                 exceeds_limits: false,
                 is_retry: false,
+                remembered_since: None,
                 receipt_only: false,
                 fresh_birth: Birth(1),
             };

@@ -35,6 +35,7 @@ mod regions;
 mod replicate;
 pub mod response;
 mod response_times;
+mod retry;
 mod route;
 mod scan;
 mod strict;

@@ -3,7 +3,7 @@
 //! 1. **Validate** (`validate.rs`): check the limits and the context, and turn the TTL into an expiry time.
 //! 2. **Read before the write** (here), if the write depends on what the key holds.
 //! 3. **Route** (`route.rs`): choose the coordinator. If that is another node, forward the put to it.
-//! 4. **Coordinate** (`coordinate.rs`): plan the write, and wait for its outcome.
+//! 4. **Coordinate** (`coordinate.rs`): plan the write, and wait for its outcome. A retry reads a majority first (`retry.rs`).
 //! 5. **Replicate** (`replicate.rs`): apply the write to this node's copy, and send the result to the other replicas.
 //! 6. **Wait for other regions** (`regions.rs`), if the write asks for that.
 
@@ -13,9 +13,12 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use starling_core::condition::Condition;
+use starling_core::coordinate::is_forgotten;
 use starling_core::expiry::ExpiryTime;
+use starling_core::fault::{self, Fault};
 use starling_core::kind::ValueKind;
 use starling_core::object::{Object, Sibling};
+use starling_core::quorum::Level;
 use starling_core::report::Refusal;
 use starling_core::wall::WallTime;
 use starling_proto::data::{Expiry, GetRequest, PutReply, PutRequest, RequestError, Ttl};
@@ -23,6 +26,7 @@ use starling_proto::data::{Expiry, GetRequest, PutReply, PutRequest, RequestErro
 use crate::services::coordinator::get::Found;
 use crate::services::coordinator::regions::RegionWait;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
+use crate::services::coordinator::retry::forgotten;
 use crate::services::coordinator::route::{Origin, Route};
 use crate::services::coordinator::typed::{is_ttl_ignored, removes, with_own_context};
 use crate::services::coordinator::{Coordinator, Request};
@@ -161,9 +165,20 @@ impl Coordinator {
             let found = self.read_key_of(request, &put).await?;
             let (object, time) = (found.answer.object, self.cluster.expiry_time());
             let kind = ValueKind::of(found.ring.read(), &put.key);
+            // An earlier attempt that the key has forgotten could be what makes the condition fail.
+            if self.remembered_since(&put, time.now).is_some_and(|since| is_forgotten(&object, put.request_id, since)) {
+                return Err(forgotten());
+            }
             let left = condition.before_write(put.identity(), &object, &seen, kind, time.now);
-            put.condition = left.map_err(RequestError::ConditionNotMet)?;
-            if put.condition == Some(Condition::Absent) {
+            let left = left.map_err(RequestError::ConditionNotMet)?;
+            if left.is_none() {
+                // The earlier attempt may have lost to a rival, so the retry keeps its condition for new verdicts (R65).
+                if self.needs_verdicts(request, &put)? && !fault::is_on(Fault::RetryWinsCondition) {
+                    put.options.is_retry = true;
+                } else {
+                    put.condition = None;
+                }
+            } else if condition == Condition::Absent {
                 if object.siblings().iter().any(|sibling| time.doubts(sibling)) {
                     return Err(RequestError::Refused(Refusal::ClockDrift));
                 }
@@ -212,7 +227,7 @@ impl Coordinator {
     }
 
     async fn read_key_of(self: &Arc<Self>, request: &Request, put: &PutRequest) -> Result<Found, RequestError> {
-        Box::pin(Arc::clone(self).read(request.clone(), read_for(put))).await
+        Box::pin(Arc::clone(self).read_for_write(request.clone(), read_for(put))).await
     }
 }
 
@@ -222,5 +237,10 @@ pub(super) fn needs_read(put: &PutRequest) -> bool {
 }
 
 fn read_for(put: &PutRequest) -> GetRequest {
-    GetRequest { r: put.r, ..GetRequest::new(put.key.clone()) }
+    GetRequest { r: put.r, pr: pr_of(put), ..GetRequest::new(put.key.clone()) }
+}
+
+/// The read inside a sloppy write is sloppy too.
+pub(super) fn pr_of(put: &PutRequest) -> Level {
+    if put.pw == Level::SLOPPY { Level::SLOPPY } else { Level::Default }
 }

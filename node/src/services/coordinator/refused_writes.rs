@@ -40,6 +40,7 @@ pub fn exceeded_limit(refused: &WriteRefused) -> Option<KeyLimit> {
         WriteRefused::TooLarge { .. } | WriteRefused::Update(UpdateRefused::Full { .. }) => Some(KeyLimit::Bytes),
         WriteRefused::RequestReused(_)
         | WriteRefused::NoReceipt
+        | WriteRefused::Forgotten
         | WriteRefused::ConditionNotMet(_)
         | WriteRefused::DirectoryCopied(_)
         | WriteRefused::Update(UpdateRefused::UnseenContext | UpdateRefused::Unconfirmed | UpdateRefused::Overflow) => {

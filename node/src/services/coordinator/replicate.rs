@@ -5,9 +5,11 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use starling_core::clock::Clock;
+use starling_core::condition::ConditionClaim;
 use starling_core::coordinate::{Coordinated, Mutation, WriteRefused};
 use starling_core::datatype::UpdateRefused;
-use starling_core::ids::NodeId;
+use starling_core::ids::{NodeId, RequestId};
 use starling_core::name::ObjectKey;
 use starling_core::put::{Action, Answer, Candidate, Event, PutMachine, PutPlan};
 use starling_core::replica::Minted;
@@ -21,6 +23,7 @@ use tokio::sync::oneshot;
 
 use crate::services::coordinator::calls_in_flight::CallsInFlight;
 use crate::services::coordinator::refused_writes::exceeded_limit;
+use crate::services::coordinator::retry::forgotten;
 use crate::services::coordinator::{Coordinator, Task};
 use crate::support::admission::Admitted;
 use crate::support::telemetry::labels::LegCall;
@@ -35,6 +38,11 @@ pub(super) enum StepResult {
     Unsynced(Minted),
     OwnCopy(Result<Minted, StoreError>),
     Replica(Event),
+    /// A peer has stored a conditional write, and gives its verdict.
+    Judged {
+        by: NodeId,
+        is_unopposed: bool,
+    },
 }
 
 impl StepResult {
@@ -49,12 +57,19 @@ pub(super) struct Replication {
     pub machine: PutMachine,
     minted: Option<Minted>,
     has_fallbacks: bool,
+    /// The id and the context of a write that needs verdicts.
+    conditional: Option<(RequestId, Clock)>,
+    /// This node is rebuilding, so it gives no verdict.
+    may_lack_rival: bool,
 }
 
 impl Replication {
     pub fn start(task: Task, plan: PutPlan) -> (Replication, Vec<Action>) {
         let (machine, actions) = PutMachine::start(plan);
-        (Replication { task, machine, minted: None, has_fallbacks: false }, actions)
+        (
+            Replication { task, machine, minted: None, has_fallbacks: false, conditional: None, may_lack_rival: false },
+            actions,
+        )
     }
 
     /// Passes a result to the state machine, and returns what has to be done.
@@ -70,12 +85,17 @@ impl Replication {
     ) -> Result<Vec<Action>, RequestError> {
         let event = match result {
             StepResult::Replica(event) => event,
+            StepResult::Judged { by, is_unopposed } => {
+                self.machine.note_verdict(by, is_unopposed);
+                Event::Stored { by }
+            }
             StepResult::Unsynced(own) => {
                 self.minted.get_or_insert(own);
                 Event::Minted
             }
             StepResult::OwnCopy(Ok(own)) => {
                 self.minted.get_or_insert(own);
+                self.judge_own_copy(coordinator);
                 Event::Coordinated
             }
             StepResult::OwnCopy(Err(error)) => {
@@ -102,6 +122,23 @@ impl Replication {
         (answer, self.minted.clone())
     }
 
+    /// None unless the write needs verdicts, and has been applied to this node's copy.
+    fn claim(&self) -> Option<ConditionClaim> {
+        let (request, seen) = self.conditional.as_ref()?;
+        let Minted { object, how } = self.minted.as_ref()?;
+        Some(match how {
+            Coordinated::Minted => ConditionClaim::of_checked(*request, object),
+            Coordinated::Repeated => ConditionClaim::of_repeated(*request, seen.clone()),
+        })
+    }
+
+    fn judge_own_copy(&mut self, coordinator: &Coordinator) {
+        let Some((claim, own)) = self.claim().zip(self.minted.as_ref()).filter(|_| !self.may_lack_rival) else {
+            return;
+        };
+        self.machine.note_verdict(coordinator.cluster.id(), claim.is_unopposed_in(&own.object));
+    }
+
     fn set_fallbacks(&mut self, mut candidate: impl FnMut(&Task, NodeId) -> Candidate) {
         let preference = self.task.request.ring.preference(&self.task.key);
         self.machine.set_fallbacks(preference.fallbacks().iter().map(|node| candidate(&self.task, *node)).collect());
@@ -121,7 +158,13 @@ impl Task {
         reply: oneshot::Sender<Outcome>,
     ) {
         let (coordinator, begun) = (&*coordinator, self.begun);
+        let conditional = plan.judges.as_ref().map(|_| (write.request, write.seen.clock.clone()));
+        // The state is taken before the write. A rebuild that ends in between must not vouch for an older copy (R8).
+        let may_lack_rival =
+            conditional.is_some() && coordinator.cluster.store.may_lack_writes(&self.request.ring, &self.key);
         let (mut replication, mut actions) = Replication::start(self, plan);
+        replication.conditional = conditional;
+        replication.may_lack_rival = may_lack_rival;
         let (mut running, mut now) = (CallsInFlight::new(begun), Duration::ZERO);
         let (mut write, mut reply) = (Some(write), Some(reply));
         loop {
@@ -134,7 +177,13 @@ impl Task {
                         running.push(wait_for_unsynced(unsynced).boxed());
                     }
                     Action::Store { to, role } => {
-                        running.push(replication.task.send_to_replica(coordinator, to, replication.copy_for(role)));
+                        let claim = replication.claim().filter(|_| role == Role::Primary).map(Box::new);
+                        running.push(replication.task.send_to_replica(
+                            coordinator,
+                            to,
+                            replication.copy_for(role),
+                            claim,
+                        ));
                     }
                     Action::Answer(answer) => {
                         coordinator.count_hedges(&answer.replicas);
@@ -178,19 +227,28 @@ impl Task {
         .boxed()
     }
 
-    fn send_to_replica<'a>(&self, coordinator: &'a Coordinator, to: NodeId, store: Store) -> BoxFuture<'a, StepResult> {
+    fn send_to_replica<'a>(
+        &self,
+        coordinator: &'a Coordinator,
+        to: NodeId,
+        store: Store,
+        claim: Option<Box<ConditionClaim>>,
+    ) -> BoxFuture<'a, StepResult> {
         let leg = coordinator.telemetry.leg(self.request.trace, LegCall::Store, to);
         async move {
             let cluster = &coordinator.cluster;
             let stored = match cluster.links.get(to, Class::Peer) {
-                Some(link) => link.store(store, leg.trace(), cluster.config.replica_timeout).await,
+                Some(link) => link.store_and_judge(store, claim, leg.trace(), cluster.config.replica_timeout).await,
                 None => Err(Failure::Unreachable),
             };
             leg.end(stored.err());
             if let Err(failure) = stored {
                 cluster.note_failure(to, failure);
             }
-            StepResult::of_replica(to, stored)
+            match stored {
+                Ok(Some(is_unopposed)) => StepResult::Judged { by: to, is_unopposed },
+                Ok(None) | Err(_) => StepResult::of_replica(to, stored.map(drop)),
+            }
         }
         .boxed()
     }
@@ -236,6 +294,7 @@ fn own_copy_failed(node: NodeId, error: StoreError) -> Result<Event, RequestErro
         StoreError::Write(WriteRefused::Update(behind @ UpdateRefused::UnseenContext)) => {
             Err(RequestError::other(UNSEEN_CONTEXT, Effect::TryElsewhere, behind.to_string()))
         }
+        StoreError::Write(WriteRefused::Forgotten) => Err(forgotten()),
         StoreError::Write(refused) => Err(RequestError::Invalid(refused.to_string())),
     }
 }

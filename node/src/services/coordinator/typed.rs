@@ -21,6 +21,7 @@ use starling_proto::data::{
 };
 use starling_storage::StoreError;
 
+use crate::services::coordinator::put::pr_of;
 use crate::services::coordinator::route::{Attempt, attempt_of};
 use crate::services::coordinator::{Coordinator, Request, invalid};
 
@@ -52,7 +53,7 @@ pub(super) fn check_extension(put: &PutRequest) -> Result<(), RequestError> {
 
 impl Coordinator {
     /// Catches up before an update, if this node's copy may lack the key's expiry time (R37). The update goes on even if
-    /// too few replicas answer, because both sides of a partition take updates. Returns the weight of the copy.
+    /// too few replicas answer, because both sides of a partition take sloppy updates. Returns the weight of the copy.
     pub(super) async fn prepare_own_copy(
         self: &Arc<Self>,
         request: &Request,
@@ -72,19 +73,14 @@ impl Coordinator {
         let brief =
             Request { deadline: Instant::now() + request.time_left() / READ_TIMEOUT_DIVISOR, ..request.clone() };
         let get = GetRequest { r: Level::Quorum, pr: Level::One, ..GetRequest::new(put.key.clone()) };
-        let found = match Box::pin(Arc::clone(self).read(brief, get)).await {
+        let found = match Box::pin(Arc::clone(self).read_for_write(brief, get)).await {
             Ok(found) => found.answer.object,
             Err(overloaded @ RequestError::Refused(Refusal::Overloaded)) => return Err(overloaded),
             Err(_) => Object::default(),
         };
         let weight = own_weight.max(found.weight());
         if !own_clock.covers_all(found.clock()) {
-            self.catch_up(request, put.key.clone(), found).await.map_err(|error| match error {
-                StoreError::Refused(refusal) => RequestError::Refused(refusal),
-                StoreError::Damaged(_) | StoreError::Unknown | StoreError::Write(_) => {
-                    RequestError::Refused(Refusal::Damaged)
-                }
-            })?;
+            self.catch_up(request, put.key.clone(), found).await?;
         }
         Ok(weight)
     }
@@ -110,7 +106,7 @@ impl Coordinator {
         }
         let read = |r, pr| {
             let get = GetRequest { r, pr, ..GetRequest::new(put.key.clone()) };
-            Arc::clone(self).read(request.clone(), get).map(|found| Some(found.ok()?.answer)).boxed()
+            Arc::clone(self).read_for_write(request.clone(), get).map(|found| Some(found.ok()?.answer)).boxed()
         };
         let primaries = request.ring.read().primaries_of(&put.key);
         let mut read_of_all = read(Level::All, Level::All);
@@ -120,7 +116,7 @@ impl Coordinator {
         }
         let catch_up_with = |read| self.retry_after(read, request, put, &own);
         let retried = async {
-            catch_up_with(read(put.r, Level::Default)).await?;
+            catch_up_with(read(put.r, pr_of(put))).await?;
             let answer = catch_up_with(read_of_all).await?;
             let holders = primaries.iter().flat_map(|primary| self.cluster.holders_of_hints_for(*primary));
             let holders: Vec<NodeId> = holders.collect();
@@ -159,7 +155,7 @@ impl Coordinator {
     }
 
     /// Merges the result of a read into this node's copy.
-    async fn catch_up(&self, request: &Request, key: ObjectKey, object: Object) -> Result<(), StoreError> {
+    pub(super) async fn catch_up(&self, request: &Request, key: ObjectKey, object: Object) -> Result<(), RequestError> {
         // If tombstone GC has just removed the key, the store would refuse even an empty merge.
         if object.is_unwritten() {
             return Ok(());
@@ -170,7 +166,12 @@ impl Coordinator {
             primaries => Role::Fallback { stands_in_for: primaries[0] },
         };
         let fence = request.fences.over(epoch, layout.partition_of(&key));
-        self.cluster.store.merge(epoch, fence, key, object, role).await
+        self.cluster.store.merge(epoch, fence, key, object, role).await.map_err(|error| match error {
+            StoreError::Refused(refusal) => RequestError::Refused(refusal),
+            StoreError::Damaged(_) | StoreError::Unknown | StoreError::Write(_) => {
+                RequestError::Refused(Refusal::Damaged)
+            }
+        })
     }
 }
 

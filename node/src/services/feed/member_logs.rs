@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use starling_core::completeness::WriteQuorums;
+use starling_core::completeness::{WriteDefaults, WriteQuorums};
 use starling_core::fault::{self, Fault};
 use starling_core::feed::{Cursor, LogGap, LogPage, LogPosition, Selection};
 use starling_core::ids::{DirectoryId, NodeId};
@@ -79,8 +79,8 @@ impl<T> Answers<T> {
     pub fn completeness(&self, cluster: &Cluster, request: &Request, selection: &Selection) -> ListingOptions {
         let (mut silent, partitions) = (self.silent(), selection.first..=selection.last);
         silent.extend(request.ring.handing_off().keys());
-        let quorums =
-            || WriteQuorums::of_bucket(request.ring.read(), &cluster.store.settings(), &selection.bucket, partitions);
+        let defaults = WriteDefaults { settings: &cluster.store.settings(), upgrade: cluster.quorum_upgrade() };
+        let quorums = || WriteQuorums::of_bucket(request.ring.read(), defaults, &selection.bucket, partitions);
         ListingOptions { may_be_incomplete: !silent.is_empty() && quorums().may_hide_writes(&silent) }
     }
 

@@ -30,7 +30,7 @@ use starling_proto::data::{Effect, ListingOptions, RequestError};
 use starling_proto::feed::{
     CURSOR_EXPIRED, FEED_OFF, FeedEvent, FeedPage, FeedRequest, FeedStart, MAX_FEED_KEYS, MAX_FEED_WAIT,
 };
-use starling_proto::scan::{ScanContents, ScanEntry, ScanPosition, ScanRequest};
+use starling_proto::scan::{ScanContents, ScanEntry, ScanOptions, ScanPosition, ScanRequest};
 use starling_proto::trace::Trace;
 use tokio::sync::Semaphore;
 
@@ -194,6 +194,8 @@ impl Feed {
             last: Some(selection.last),
             limit: *limit,
             contents: ScanContents { values: true, clocks: true, tombstones: false },
+            // A write that the scan misses gets its event when it reaches the primaries.
+            options: ScanOptions { allow_incomplete: true, ..ScanOptions::default() },
             ..ScanRequest::new(selection.bucket.clone())
         };
         let page = Arc::clone(&self.coordinator).scan(request.clone(), scan).await?;

@@ -29,6 +29,8 @@ kinds! {
         "`starling cluster init` makes a cluster, and `starling cluster join` adds a node to one";
     Left = "left", Member, Paused, "stop it once it has delivered its hints";
     Excluded = "excluded", Member, Down, "do what this reason says; if it names nothing to do, stop the node";
+    Rebuilding = "rebuilding", Member, Paused,
+        "stop no other member until this ends; `starling cluster transfers` shows the progress";
     Drained = "drained", Requests, Paused, "restart it, or run `starling node drain NODE --undo`";
     Stopping = "stopping", Requests, Paused, "start it again when it has stopped";
     UsersBehind = "users_behind", Requests, Paused, "start the members that are down: it needs half of them";

@@ -86,6 +86,7 @@ impl Health {
                 .into_iter()
                 .flatten()
                 .collect();
+        problems.extend(self.rebuild());
         problems.extend(self.too_old_members());
         problems.extend(self.cluster.jobs.problems().into_iter().map(|(job, cause)| kind_of(job).because(cause)));
         problems.extend(security::problems(&self.security, self.environment.wall.now()));
@@ -146,6 +147,13 @@ impl Health {
         let quorum = usize::from(layout.replicas().at_most(layout.members().len()).majority());
         let served = self.serving_since.get_or_init(Instant::now).elapsed();
         lock(&self.peers).judge(&others.collect::<Vec<_>>(), quorum, served)
+    }
+
+    /// A rebuilding primary counts in no read quorum. If it were ready, a rolling restart or a disruption budget would
+    /// let a second primary of its partitions stop.
+    fn rebuild(&self) -> Option<Problem> {
+        let left = self.cluster.store.rebuilding_count();
+        (left > 0).then(|| Kind::Rebuilding.because(format!("it still rebuilds {left} partitions")))
     }
 
     fn too_old_members(&self) -> Option<Problem> {

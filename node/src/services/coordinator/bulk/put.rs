@@ -158,9 +158,7 @@ impl Coordinator {
                 Origin::Peer => self.check_forwarded(request, &put).map(|()| put),
             };
             let routed = match accepted {
-                Ok(put)
-                    if origin == Origin::Client && (needs_read(&put) || put.key.bucket().properties().uses_paxos()) =>
-                {
+                Ok(put) if origin == Origin::Client && self.needs_single_write(&put) => {
                     sorted.singles.push((position, Single::Validated(put)));
                     continue;
                 }
@@ -176,6 +174,10 @@ impl Coordinator {
             }
         }
         sorted
+    }
+
+    fn needs_single_write(&self, put: &PutRequest) -> bool {
+        needs_read(put) || put.key.bucket().properties().uses_paxos() || self.must_look_for_attempts(put)
     }
 
     fn node_of(&self, target: Target) -> NodeId {

@@ -7,19 +7,23 @@ mod named;
 mod peers;
 mod replica;
 
+use std::ops::RangeInclusive;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use starling_core::completeness::WriteDefaults;
 use starling_core::ids::NodeId;
 use starling_core::name::BucketName;
 use starling_core::paging::{
-    Action, Ask, Event, FailedNodes, HintHolders, Outcome, PageClock, PageState, Patience, Plan, Purpose, Reach, Scope,
-    StepMachine, Uncovered,
+    Action, Ask, Event, HintHolders, Outcome, PageClock, PageState, Patience, Plan, Purpose, Reach, Scope, StepMachine,
+    Uncovered,
 };
 use starling_core::report::{Failure, Refusal};
+use starling_core::ring::Ring;
+use starling_core::token::Partition;
 use starling_proto::data::{PAGE_TIME, RequestError, SILENT_MEMBER_WAIT};
 use starling_proto::hello::Class;
 
@@ -92,6 +96,18 @@ impl Coordinator {
         }
     }
 
+    pub(super) fn scope_of<'a>(
+        &self,
+        ring: &'a Ring,
+        bucket: &BucketName,
+        partitions: RangeInclusive<Partition>,
+        reach: Reach<'a>,
+    ) -> Scope<'a> {
+        let defaults =
+            WriteDefaults { settings: &self.cluster.store.settings(), upgrade: self.cluster.quorum_upgrade() };
+        Scope::of_bucket(ring, defaults, bucket, partitions, reach)
+    }
+
     /// Prepares another attempt at a step of a listing, a scan or a query.
     ///
     /// # Errors
@@ -103,20 +119,20 @@ impl Coordinator {
         page: &mut PageState,
         error: StepError,
     ) -> Result<Request, RequestError> {
-        let failed = match error {
+        let uncovered = match error {
             StepError::Request(error) => return Err(error),
             StepError::Lost(node, failure) => {
                 page.exclude(node, failure);
                 return Ok(request.clone());
             }
-            StepError::Uncovered(uncovered) => uncovered.failed,
+            StepError::Uncovered(uncovered) => uncovered,
         };
-        let is_outdated =
-            self.is_overtaken(request) || failed.values().any(|why| *why == Failure::Refused(Refusal::OtherLayout));
+        let is_outdated = self.is_overtaken(request)
+            || uncovered.failed.values().any(|why| *why == Failure::Refused(Refusal::OtherLayout));
         let outdated = is_outdated.then_some(RequestError::Refused(Refusal::OtherLayout));
         page.forget_failures();
         let newer = self.retry_by_newer_ring(request, outdated.as_ref()).boxed().await;
-        newer.ok_or_else(|| self.error_of_read(incomplete(request, bucket, &failed)))
+        newer.ok_or_else(|| self.error_of_read(incomplete(request, bucket, &uncovered)))
     }
 
     async fn run_step<'a, T: StepReply + 'a>(
@@ -205,7 +221,8 @@ pub(super) async fn in_time<T, E: From<RequestError>>(
     }
 }
 
-fn incomplete(request: &Request, bucket: Option<&BucketName>, failed: &FailedNodes) -> RequestError {
+pub(super) fn incomplete(request: &Request, bucket: Option<&BucketName>, uncovered: &Uncovered) -> RequestError {
+    let failed = &uncovered.failed;
     let members = request.ring.members();
     let name = |node: &NodeId| members.get(node).map_or_else(|| node.to_string(), |member| member.name.to_string());
     let mut reasons: Vec<String> = failed.iter().map(|(node, failure)| format!("{} {failure}", name(node))).collect();
@@ -214,6 +231,10 @@ fn incomplete(request: &Request, bucket: Option<&BucketName>, failed: &FailedNod
         && failed.values().any(|why| *why == Failure::Refused(Refusal::Filling))
     {
         reasons.push("a partition may be closed for strict keys: run `starling doctor`".to_owned());
+    }
+    if uncovered.may_be_incomplete {
+        reasons
+            .push("the result could lack acknowledged writes; to get it anyway, allow an incomplete result".to_owned());
     }
     RequestError::Incomplete(reasons.join("; "))
 }

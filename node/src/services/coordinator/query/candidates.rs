@@ -3,7 +3,7 @@
 use futures::FutureExt as _;
 use starling_core::ids::NodeId;
 use starling_core::index::EntryPage;
-use starling_core::paging::{Coverage, HintHolders, Outcome, PageState, Reach, Scope, Uncovered};
+use starling_core::paging::{Coverage, HintHolders, Outcome, PageState, Reach, Uncovered};
 use starling_core::range::Span;
 use starling_proto::data::{Effect, RequestError};
 use starling_proto::index::{INDEX_BUILDING, NodeEntries, ReadIndex};
@@ -47,7 +47,7 @@ impl QueryRead<'_> {
             limit,
         };
         let partitions = partition.map_or(Coverage::ALL_PARTITIONS, |only| only..=only);
-        let scope = Scope::of_bucket(&request.ring, &store.settings(), bucket, partitions, Reach::Query);
+        let scope = node.scope_of(&request.ring, bucket, partitions, Reach::Query);
         let Gathered { replies, hints, result } =
             node.gather(request, &scope, state, &|replica, _, _| replica.index_entries(read.clone()).boxed()).await;
         let mut sent = Vec::new();

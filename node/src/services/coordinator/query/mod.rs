@@ -91,7 +91,7 @@ impl Coordinator {
         {
             self.refresh_indexes(&request, bucket).boxed().await?;
         }
-        let mut state = PageState::default();
+        let mut state = PageState::new(query.options.allow_incomplete);
         loop {
             let catalog = self.cluster.store.catalog();
             let index = catalog.of(bucket).named(&query.index).ok_or_else(|| no_such_index(&query))?;

@@ -16,7 +16,7 @@ use starling_core::fault::{self, Fault};
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
-use starling_core::paging::{PageClock, PageState, Purpose, Reach, Scope, Uncovered};
+use starling_core::paging::{PageClock, PageState, Purpose, Reach, Uncovered};
 use starling_core::quorum::{Level, Quorum, Tally};
 use starling_core::range::{Copies, Detail, NamedCopy, Omit, Reply, Span, SparsePage, Step, StepEnd, compare};
 use starling_core::report::{Failure, Outcome, Refusal, Repair, ReplicaReport, Role};
@@ -25,7 +25,7 @@ use starling_proto::data::{GetRequest, RequestError};
 use starling_proto::range::{RangePage, RangePageOptions, RangeRequest, ReadRange};
 
 pub(super) use self::page::PageBuilder;
-use crate::services::coordinator::paging::{StepError, StepReply, in_time, page_clock};
+use crate::services::coordinator::paging::{StepError, StepReply, in_time, incomplete, page_clock};
 use crate::services::coordinator::{Coordinator, Request, invalid};
 use crate::support::admission::Admitted;
 
@@ -62,7 +62,7 @@ impl Coordinator {
         let get = GetRequest { r, pr: range.pr, ..GetRequest::new(group) };
         let mut page = PageBuilder::new(range.bucket, range.contents, range.limit, span);
         let mut admitted = self.admission.admit(0)?;
-        let mut state = PageState::default();
+        let mut state = PageState::new(range.options.allow_incomplete);
         loop {
             let mut read = RangeRead::new(self, &request, &get, is_complete)?;
             // After a late failure, the entries so far are valid. If the failure persists, the client's next request fails.
@@ -74,6 +74,9 @@ impl Coordinator {
                 StepError::Lost(node, failure) => {
                     state.exclude(node, failure);
                     continue;
+                }
+                StepError::Uncovered(uncovered) if uncovered.may_be_incomplete => {
+                    incomplete(&request, None, &uncovered)
                 }
                 StepError::Uncovered(uncovered) => Box::pin(read.missed_quorum(uncovered)).await,
                 StepError::Request(error) => error,
@@ -146,8 +149,7 @@ impl<'a> RangeRead<'a> {
         let asks_all = self.is_complete && !fault::is_on(Fault::DeleteRangeFromQuorum);
         let reach = if asks_all { Reach::AllMembers { needed } } else { Reach::Quorum { needed, group } };
         let partition = ring.read().partition_of(group);
-        let scope =
-            Scope::of_bucket(ring, &node.cluster.store.settings(), group.bucket(), partition..=partition, reach);
+        let scope = node.scope_of(ring, group.bucket(), partition..=partition, reach);
         let read = ReadRange { epoch: ring.epoch(), group: group.clone(), span, limit, detail: page.detail() };
         let gathered = node
             .gather(request, &scope, state, &|replica, ask, plan| {

@@ -143,6 +143,7 @@ pub(super) mod tests {
             typed: None,
             exceeds_limits: false,
             is_retry: false,
+            remembered_since: None,
             receipt_only: false,
             fresh_birth: Birth(number),
         };

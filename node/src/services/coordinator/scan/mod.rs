@@ -59,13 +59,14 @@ impl Coordinator {
     /// [`RequestError::Incomplete`] if too few nodes answer, [`RequestError::Invalid`] for a partition that the ring lacks.
     pub async fn scan(self: Arc<Self>, request: Request, scan: ScanRequest) -> Result<ScanPage, RequestError> {
         self.check_served(&scan.bucket)?;
+        let state = PageState::new(scan.options.allow_incomplete);
         let mut page = PageBuilder::new(scan, request.ring.read().partitions())?;
         let mut clock = page_clock(&request);
         let mut read = ScanRead {
             node: &self,
             request,
             admitted: self.admission.admit_bulk(page.memory())?,
-            state: PageState::default(),
+            state,
             trees: EqualTrees::up_to(page.last()),
             ahead: ReadAhead::up_to(page.last()),
             votes: Votes::default(),

@@ -117,7 +117,7 @@ impl Coordinator {
         step: &ScanStep,
         partitions: RangeInclusive<Partition>,
     ) -> Scope<'a> {
-        Scope::of_bucket(&request.ring, &self.cluster.store.settings(), &step.bucket, partitions, Reach::Listing)
+        self.scope_of(&request.ring, &step.bucket, partitions, Reach::Listing)
     }
 }
 

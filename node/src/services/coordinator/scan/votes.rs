@@ -3,7 +3,7 @@
 
 use futures::FutureExt as _;
 use starling_core::object::Object;
-use starling_core::paging::{Reach, Scope};
+use starling_core::paging::Reach;
 use starling_core::range::{Copies, Detail, ReplicaPage, Reply, SparsePage, Step, StepEnd, compare};
 use starling_core::strict::{Involvement, Register, Survey};
 use starling_proto::hello::Features;
@@ -91,8 +91,7 @@ impl ScanRead<'_> {
         let layout = request.ring.read();
         let copies = layout.replicas_of(&step.bucket);
         let reach = if votes.asks_all { Reach::AllMembers { needed: copies.majority().into() } } else { Reach::Query };
-        let settings = node.cluster.store.settings();
-        let scope = Scope::of_bucket(&request.ring, &settings, &step.bucket, step.partition..=step.partition, reach);
+        let scope = node.scope_of(&request.ring, &step.bucket, step.partition..=step.partition, reach);
         let scan = ScanVotes {
             epoch: request.ring.epoch(),
             bucket: step.bucket.clone(),

@@ -1,0 +1,51 @@
+//! Prepares the coordinator of a write for a retry. [`starling_core::request`] has the rules by which the key judges it.
+
+use std::sync::Arc;
+
+use starling_core::coordinate::WriteRefused;
+use starling_core::fault::{self, Fault};
+use starling_core::quorum::Level;
+use starling_core::wall::WallTime;
+use starling_proto::data::{Effect, GetRequest, PutRequest, RequestError};
+use starling_proto::strict::REQUEST_FORGOTTEN;
+
+use crate::services::coordinator::{Coordinator, Request};
+
+impl Coordinator {
+    /// [`Mutation::remembered_since`](starling_core::coordinate::Mutation::remembered_since) for this attempt.
+    pub(super) fn remembered_since(&self, put: &PutRequest, now: WallTime) -> Option<WallTime> {
+        let is_judged = put.is_marked() && put.request_id.date().is_some() && self.cluster.has_primary_quorums();
+        is_judged.then(|| now.before(self.cluster.config.reap_after))
+    }
+
+    /// Whether the write could take effect twice if this node's copy lacks an earlier attempt. A plain write with an undated
+    /// id needs no read, because its receipt hides all attempts but one.
+    pub(super) fn must_look_for_attempts(&self, put: &PutRequest) -> bool {
+        let is_judged = put.is_marked() && (put.request_id.date().is_some() || put.condition.is_some());
+        let may_repeat_update = put.options.keeps_receipt && put.options.update.is_some();
+        (is_judged || may_repeat_update) && !put.options.receipt_only && self.cluster.has_primary_quorums()
+    }
+
+    /// Merges the copies of a majority into this node's copy, which then knows of every acknowledged write that has replaced
+    /// an earlier attempt (R66). A sloppy write must work without a majority, so it is judged on this node's copy alone.
+    pub(super) async fn look_for_attempts(
+        self: &Arc<Self>,
+        request: &Request,
+        put: &PutRequest,
+    ) -> Result<(), RequestError> {
+        if self.write_quorum(request, put)?.is_sloppy() || fault::is_on(Fault::JudgeRetryOnOwnCopy) {
+            return Ok(());
+        }
+        let get = GetRequest { r: Level::Quorum, pr: Level::Quorum, ..GetRequest::new(put.key.clone()) };
+        let found = Arc::clone(self).read_for_write(request.clone(), get).await?.answer.object;
+        let own = self.own_copy(request, &put.key).await?;
+        if own.clock().covers_all(found.clock()) {
+            return Ok(());
+        }
+        self.catch_up(request, put.key.clone(), found).await
+    }
+}
+
+pub(super) fn forgotten() -> RequestError {
+    RequestError::other(REQUEST_FORGOTTEN, Effect::OutcomeUnknown, WriteRefused::Forgotten.to_string())
+}

@@ -1,0 +1,120 @@
+//! Attempts of a write that an earlier attempt may have applied (R66).
+
+use std::time::Duration;
+
+use starling_core::datatype::{ONLY_FIELD, Update, UpdateAttempt};
+use starling_core::ids::RequestId;
+use starling_core::name::{BucketName, BucketType, ObjectKey};
+use starling_core::object::Value;
+use starling_core::request::RING_SIZE;
+use starling_core::wall::WallTime;
+use starling_proto::data::{PutRequest, RequestError};
+use starling_proto::strict::REQUEST_FORGOTTEN;
+
+use crate::clock::{ms, settle};
+use crate::mock_peer::SILENT;
+use crate::test_node::{NOON, OWN, TestNode, get, kind_of, put};
+
+fn first_attempt(put: PutRequest, date: WallTime) -> PutRequest {
+    let mut put = PutRequest { request_id: RequestId::dated(date, rand::random()), ..put };
+    put.options.first_attempt = true;
+    put
+}
+
+fn marked(mut put: PutRequest) -> PutRequest {
+    put.options.first_attempt = false;
+    put
+}
+
+/// Replaces all values so often that the key forgets the earlier writes. The writers' clocks show `date`.
+async fn overwrite(node: &TestNode, key: &ObjectKey, date: WallTime) {
+    for _ in 0..=RING_SIZE {
+        let context = node.read(get(key)).await.unwrap().context;
+        node.write(first_attempt(PutRequest { context, ..put(key, "latest") }, date)).await.unwrap();
+    }
+    settle().await;
+}
+
+fn increment(node: &TestNode) -> PutRequest {
+    let bucket = "views".parse::<BucketName>().unwrap().with_type(BucketType::Counters);
+    let mut keys = (0..).map(|number| ObjectKey::new(bucket.clone(), format!("k{number}")).unwrap());
+    let key = keys.find(|key| node.ring().read().primaries_of(key)[0] == OWN).unwrap();
+    let mut update = Update::default();
+    update.increment(ONLY_FIELD, 1);
+    let mut put = PutRequest::new(key, Value::live(update.encode()), RequestId::undated(rand::random()));
+    put.options.update = Some(UpdateAttempt::Apply);
+    put
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forgotten_write_is_not_applied_again_even_if_its_writers_clock_is_ahead() {
+    for date in [NOON, NOON.after(Duration::from_secs(60))] {
+        let node = TestNode::start().await;
+        let key = node.own_key().key;
+        let writes = [date, date.after(ms(1))].map(|date| first_attempt(put(&key, "apples"), date));
+        for write in &writes {
+            node.write(write.clone()).await.unwrap();
+        }
+        overwrite(&node, &key, NOON.after(ms(5))).await;
+        assert_eq!(kind_of(node.write(marked(writes[0].clone())).await), REQUEST_FORGOTTEN);
+        assert_eq!(node.values(&key).await, ["latest"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_marked_attempt_is_refused_for_its_date() {
+    let node = TestNode::start().await;
+    let key = node.own_key().key;
+    let ancient = first_attempt(put(&key, "apples"), NOON.before(Duration::from_hours(2)));
+    assert_eq!(kind_of(node.write(marked(ancient.clone())).await), REQUEST_FORGOTTEN);
+    overwrite(&node, &key, NOON).await;
+    let mut undated = put(&key, "figs");
+    undated.options.is_retry = true;
+    for write in [ancient, undated, marked(first_attempt(put(&key, "pears"), NOON.after(ms(1))))] {
+        assert!(!node.write(write).await.unwrap().repeated);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_coordinator_that_has_missed_all_writes_judges_a_retry_on_a_majority_or_not_at_all() {
+    let (retry, forgetful) = {
+        let first = TestNode::start().await;
+        let key = first.own_key().key;
+        let write = first_attempt(put(&key, "apples"), NOON);
+        first.write(write.clone()).await.unwrap();
+        overwrite(&first, &key, NOON.after(ms(5))).await;
+        (marked(write), first.own_copy(&key).unwrap())
+    };
+    let node = TestNode::start().await;
+    let primaries = node.placed(retry.key.clone()).primaries;
+    primaries.iter().for_each(|peer| peer.script().delay = SILENT);
+    assert!(matches!(node.write(retry.clone()).await, Err(RequestError::ReadQuorumNotMet { .. })));
+    assert_eq!(node.own_copy(&retry.key), None);
+    primaries[0].hold(&retry.key, &forgetful);
+    primaries[0].script().delay = ms(1);
+    assert_eq!(kind_of(node.write(retry).await), REQUEST_FORGOTTEN);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_marked_increment_is_only_confirmed() {
+    let node = TestNode::start().await;
+    let first = first_attempt(increment(&node), NOON);
+    assert_eq!(kind_of(node.write(marked(first.clone())).await), REQUEST_FORGOTTEN);
+    node.write(first.clone()).await.unwrap();
+    assert!(node.write(marked(first.clone())).await.unwrap().repeated);
+    assert_eq!(node.values(&first.key).await, ["1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_users_own_id_is_remembered_from_its_first_attempt_and_other_undated_ids_get_no_receipt() {
+    let node = TestNode::start().await;
+    let mut own = increment(&node);
+    own.options.keeps_receipt = true;
+    node.write(own.clone()).await.unwrap();
+    for _ in 0..20 {
+        node.write(increment(&node)).await.unwrap();
+    }
+    assert!(node.write(own.clone()).await.unwrap().repeated);
+    assert_eq!(node.values(&own.key).await, ["21"]);
+    assert_eq!(node.own_copy(&own.key).unwrap().receipts().count(), 1);
+}
