@@ -120,7 +120,7 @@ unit: setup-test ## Unit, property, conformance, CLI and process tests
 	@sed -n 's/.*skipped: /some tests: /p' target/nextest/default/junit.xml | sort -u | xargs -r -d '\n' scripts/skipped
 
 old-upgrades: setup-test test-binaries ## Tests with the binaries of earlier releases: clients work, peers are refused, directories open
-	for release in 5c3b54d c5a66c9; do \
+	for release in 5c3b54d c5a66c9 c6244a5b; do \
 		older=$$(scripts/older $$release) && STARLING_OLDER_NODE=$$older cargo nextest run $(WORKSPACE) --run-ignored all \
 			-E "package(starling-tests) & test(/$$release|older_release/)" || exit; \
 	done
@@ -135,6 +135,7 @@ simulation: test-binaries ## What CI simulates: the same seeds twice, broken bui
 	target/debug/starling-simulate twice --seeds 5
 	target/debug/starling-simulate trial --quick --searches 1 --first 200001 --seeds 400
 	target/debug/starling-simulate campaign --seeds 50
+	target/debug/starling-simulate campaign --sloppy --seeds 6
 	target/debug/starling-simulate twice --regions --seeds 1
 	target/debug/starling-simulate campaign --regions --seeds 3
 	target/debug/starling-simulate campaign --ordered --indexes --seeds 4
@@ -173,6 +174,8 @@ soak: soak-simulation soak-processes old-upgrades baseline ## The long variants 
 soak-simulation: setup-test test-binaries
 	target/debug/starling-simulate twice --seeds 20 --first $(FIRST)
 	target/debug/starling-simulate campaign --seeds 200 --first $(FIRST)
+	target/debug/starling-simulate campaign --sloppy --seeds 200 --first $(FIRST)
+	target/debug/starling-simulate campaign --sloppy --ordered --indexes --seeds 50 --first $(FIRST)
 	target/debug/starling-simulate campaign --regions --seeds 20 --first $(FIRST)
 	target/debug/starling-simulate campaign --ordered --indexes --seeds 100 --first $(FIRST)
 	target/debug/starling-simulate campaign --ordered --indexes --strict --seeds 30 --first $(FIRST)

@@ -111,7 +111,7 @@ pub enum InvalidExperiment {
     #[error("{0} merge concurrent updates: leave out --last-write-wins, or choose another workload")]
     LastWriteWinsNeedsPlainValues(Workload),
     #[error(
-        "strict keys always use a majority of their primaries: leave out --r, --w, --pr, --pw and --last-write-wins"
+        "strict keys always use a majority of their primaries: leave out --r, --w, --pr, --pw, --sloppy and --last-write-wins"
     )]
     StrictTakesNoOptions,
     #[error("`{0}` is for nodes that are started for the experiment: the ring of an existing cluster is not changed")]
@@ -222,8 +222,9 @@ impl Experiment {
         if let Some(fault) = self.faults.iter().find(|fault| !Fault::OF_REGIONS.contains(fault)) {
             return Err(InvalidExperiment::NotForRegions(*fault));
         }
-        let Levels { pr, pw, .. } = self.levels()?;
-        if (pr, pw) != (Level::Default, Level::Default) || self.split_clients {
+        let levels = self.levels()?;
+        let counts_primaries = (levels.pr, levels.pw) != (Level::Default, Level::Default) && !levels.is_sloppy();
+        if counts_primaries || self.workload.is_strict() || self.split_clients {
             return Err(InvalidExperiment::NotAcrossRegions);
         }
         Ok(())
@@ -246,10 +247,6 @@ impl Experiment {
         };
         let regions = self.regions.map(|regions| format!(" --regions {regions}")).unwrap_or_default();
         let round_trip = self.round_trip.map(|delays| format!(" --round-trip {delays}")).unwrap_or_default();
-        let strict = [("--pr", &self.pr), ("--pw", &self.pw)].map(|(flag, level)| match level.as_str() {
-            "default" => String::new(),
-            level => format!(" {flag} {level}"),
-        });
         let last_write_wins = if self.last_write_wins { " --last-write-wins" } else { "" };
         let split_clients = if self.split_clients { " --split-clients" } else { "" };
         let program = if self.program.is_empty() { String::new() } else { format!(" -- {}", self.program_line()) };
@@ -265,9 +262,20 @@ impl Experiment {
             self.workload,
             self.r,
             self.w,
-            strict.concat(),
+            self.flags_of_primaries(),
             self.rate
         )
+    }
+
+    fn flags_of_primaries(&self) -> String {
+        if self.levels().is_ok_and(Levels::is_sloppy) {
+            return " --sloppy".to_owned();
+        }
+        let flags = [("--pr", &self.pr), ("--pw", &self.pw)].map(|(flag, level)| match level.as_str() {
+            "default" => String::new(),
+            level => format!(" {flag} {level}"),
+        });
+        flags.concat()
     }
 
     /// The user's command, quoted for a shell.
@@ -310,6 +318,11 @@ pub struct Levels {
 }
 
 impl Levels {
+    /// Whether fallbacks can take the place of all primaries, in reads and in writes.
+    pub fn is_sloppy(self) -> bool {
+        self.pr == Level::SLOPPY && self.pw == Level::SLOPPY
+    }
+
     /// # Errors
     /// [`InvalidExperiment::Level`] if the levels are impossible with this number of replicas.
     pub fn check(self, copies: ReplicaCount) -> Result<(), InvalidExperiment> {

@@ -1,7 +1,8 @@
 //! Predicts from quorums which share of the keys can be read and written.
 //!
-//! A read needs `r` primaries of the key that are connected and have all their data. A write needs `w` connected nodes, because
-//! fallbacks replace missing primaries. More reads may succeed than predicted, because a fallback that holds the key counts too.
+//! A read needs `r` primaries of the key that are connected and have all their data. A default read may also have to repair a
+//! majority of the primaries. A write needs `w` connected primaries. In a sloppy write, fallbacks replace missing primaries. More
+//! sloppy reads may succeed than predicted, because a fallback that holds the key counts too.
 //! During a ring change, reads use one layout, and a write needs a quorum in each layout that is written.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,11 +61,13 @@ impl Forecast {
             u16::try_from(possible.sum::<usize>() * 1000 / (keys.len() * clients.len()).max(1)).unwrap_or(1000)
         };
         let reads = share(&|key, side| {
-            let Ok(quorum) = Quorum::of_read(r, pr, ring.read().replicas_of(key.bucket())) else { return false };
-            let primaries = ring.read().primaries_of(key);
-            let available =
-                primaries.iter().filter(|node| side.contains(node) && !live_nodes[*node].lacks_data).count();
-            quorum.is_met(Tally { primaries: available, fallbacks: 0 })
+            let copies = ring.read().replicas_of(key.bucket());
+            let Ok(quorum) = Quorum::of_read(r, pr, copies) else { return false };
+            let mut available = ring.read().primaries_of(key);
+            available.retain(|node| side.contains(node) && !live_nodes[node].lacks_data);
+            let repairable = available.iter().filter(|node| !live_nodes[*node].is_full).count();
+            let can_repair = !quorum.has_majority_of(copies) || repairable >= usize::from(copies.majority());
+            quorum.is_met(Tally { primaries: available.len(), fallbacks: 0 }) && can_repair
         });
         let writes = share(&|key, side| {
             ring.written().all(|layout| {
@@ -105,6 +108,8 @@ mod tests {
     use starling_core::token::PartitionCount;
 
     use super::*;
+
+    const SLOPPY: Levels = Levels { r: Level::Default, pr: Level::SLOPPY, w: Level::Default, pw: Level::SLOPPY };
 
     fn member(number: u64) -> Member {
         Member {
@@ -147,7 +152,7 @@ mod tests {
         assert_eq!(forecast(&four, Level::Quorum), Forecast { reads: 1000, writes: 1000 });
         let all = forecast(&four, Level::All);
         // With five nodes, three of five keys have a replica on the one that is down.
-        assert!((300..500).contains(&all.reads) && all.writes == 1000, "{all:?}");
+        assert!((300..500).contains(&all.reads) && all.writes == all.reads, "{all:?}");
     }
 
     #[test]
@@ -159,10 +164,9 @@ mod tests {
         assert_eq!(sides(&up).len(), 2);
         assert_eq!(forecast(&up, Level::Quorum), Forecast { reads: 1000, writes: 1000 });
         let all = forecast(&up, Level::All);
-        assert!(all.reads < 500 && all.writes == 1000, "{all:?}");
-        let strict = Levels { w: Level::All, pw: Level::All, ..Levels::default() };
-        let strict = Forecast::new(&ring(), &up, &keys(), strict, &[]);
-        assert!(strict.writes == all.reads, "fallbacks do not count as primaries: {strict:?}");
+        assert!(all.reads < 500 && all.writes == all.reads, "{all:?}");
+        let sloppy = Forecast::new(&ring(), &up, &keys(), Levels { w: Level::All, ..SLOPPY }, &[]);
+        assert_eq!(sloppy.writes, 1000, "fallbacks replace primaries");
     }
 
     #[test]
@@ -176,7 +180,8 @@ mod tests {
         let [on_the_larger, on_the_smaller] = sides.clone().map(|unreachable| forecast(&[unreachable]));
         assert_eq!(on_the_larger.reads + on_the_smaller.reads, 1000, "two of three primaries are on one of them");
         assert!(on_the_larger.reads > on_the_smaller.reads);
-        assert_eq!((on_the_larger.writes, on_the_smaller.writes), (1000, 1000), "fallbacks replace them");
+        assert_eq!((on_the_larger.writes, on_the_smaller.writes), (on_the_larger.reads, on_the_smaller.reads));
+        assert_eq!(Forecast::new(&ring(), &up, &keys(), SLOPPY, &sides).writes, 1000, "fallbacks replace them");
         assert_eq!(forecast(&sides).reads, 500);
     }
 
@@ -194,9 +199,10 @@ mod tests {
         let up = up(&[3, 4, 5, 6, 7]);
         let forecast = |ring: &Ring| Forecast::new(ring, &up, &keys(), Levels::default(), &[]);
         let before = forecast(&coming);
-        assert!(before.reads < 1000 && before.writes == 1000, "{before:?}");
+        assert!(before.reads < 1000 && before.writes == before.reads, "{before:?}");
         let switched = coming.after(&coming.entry(LogDecree::Switch(coming.newest().version()))).unwrap();
-        assert_eq!(forecast(&switched), Forecast { reads: 1000, writes: 1000 });
+        assert_eq!(forecast(&switched).reads, 1000);
+        assert_eq!(Forecast::new(&switched, &up, &keys(), SLOPPY, &[]).writes, 1000);
     }
 
     #[test]
@@ -207,6 +213,6 @@ mod tests {
         let all = forecast(&up, Level::All);
         assert!(all.reads < 200 && all.writes == 0, "{all:?}");
         let quorum = forecast(&up, Level::Quorum);
-        assert!(quorum.reads < 1000 && quorum.writes == 1000, "{quorum:?}");
+        assert!(quorum.reads < 1000 && quorum.writes < 1000, "{quorum:?}");
     }
 }

@@ -18,7 +18,7 @@ pub struct Judgement {
     pub keys: u64,
     pub acknowledged: u64,
     pub unknown: u64,
-    /// Reads without strict quorums that missed an acknowledged write. This breaks no promise.
+    /// Reads without a majority of the primaries that missed an acknowledged write. This breaks no promise.
     #[serde(default)]
     pub missed: u64,
     /// The ranges that found keys and reached their end, without those after the load.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use starling_checker::Call;
-use starling_client::{Client, ClientError, Error};
+use starling_client::{Client, ClientError, Error, ErrorKind};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::quorum::Level;
 use starling_recorder::{ContextChoice, RangeWorkload, Recorder, Session, StrictOptions, StrictSession, TypedRequest};
@@ -33,8 +33,8 @@ const MAX_WORKERS: u32 = 256;
 const KEYS: u32 = 200;
 /// The typed keys that are in use at one time. Each is soon replaced by a new key.
 const TYPED_SLOTS: u32 = 36;
-/// Every ninth key uses strict quorums, unless the experiment sets `pr` or `pw` for all keys. Nine has no common factor
-/// with the number of workloads, so each workload has such keys.
+/// In a sloppy experiment, every ninth key uses strict quorums. Nine has no common factor with the number of workloads, so
+/// each workload has such keys.
 const STRICT_KEY_INTERVAL: u32 = 9;
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// For all pages of a range or a query. It is short, so that writes go on while a fault blocks all queries.
@@ -220,7 +220,14 @@ impl Worker {
             }
         };
         let write = write.w(w).pw(pw).timeout(REQUEST_TIMEOUT);
-        drop(self.measure(is_strict, RequestKind::Write, write.into_future()).await);
+        let answer = async {
+            match write.send().await {
+                // Like a failed condition, this is a normal answer: another client has written at the same time.
+                Err(error) if error.kind() != ErrorKind::ConcurrentWrite => Err(error.into_details()),
+                Ok(_) | Err(_) => Ok(()),
+            }
+        };
+        drop(self.measure(is_strict, RequestKind::Write, answer).await);
     }
 
     /// Reads a random typed key, then changes it.
@@ -264,7 +271,7 @@ impl Worker {
 
     /// The levels for the key with this number, and whether it is one of the keys with strict quorums.
     fn levels_of(&self, number: u32) -> (Levels, bool) {
-        let levels @ Levels { pr, pw, .. } = self.options.levels;
+        let levels = self.options.levels;
         // During faults, only the writes with strict quorums can show that a range is incomplete.
         let is_chosen = if self.options.workload.has_ranges() {
             !number.is_multiple_of(3)
@@ -272,7 +279,7 @@ impl Worker {
             number.is_multiple_of(STRICT_KEY_INTERVAL)
         };
         // The quorums of two regions do not overlap.
-        let is_strict = self.options.regions == 1 && is_chosen && (pr, pw) == (Level::Default, Level::Default);
+        let is_strict = self.options.regions == 1 && is_chosen && levels.is_sloppy();
         (if is_strict { Levels { pr: Level::Quorum, pw: Level::Quorum, ..levels } } else { levels }, is_strict)
     }
 

@@ -111,8 +111,7 @@ fn verdict(outcome: &Outcome) -> Markup {
                     " would have kept them."
                 }
                 @if judgement.missed > 0 {
-                    " " (plural(judgement.missed, "read")) " missed a write that had been acknowledged before. Only strict quorums ("
-                    code { "--pr" } ", " code { "--pw" } ") prevent this."
+                    " " (plural(judgement.missed, "read")) " missed a write that had been acknowledged before. The default quorums prevent this."
                 }
             }
         }
@@ -201,9 +200,9 @@ fn availability(outcome: &Outcome) -> Markup {
             }
         } }
         p.remark {
-            "Predicted is the share of keys for which enough replicas were connected. More requests can be answered, because fallbacks "
-            "replace missing replicas, and fewer, because some were in flight when a fault began. Faults of different kinds overlap, so "
-            "each row also shows the effect of the others. Requests with strict quorums are excluded, unless all use them."
+            "Predicted is the share of keys for which enough replicas were connected. More requests can be answered, because clients "
+            "retry, and fewer, because some were in flight when a fault began. Faults of different kinds overlap, so "
+            "each row also shows the effect of the others. Ranges, queries, and the keys with strict quorums in a sloppy experiment are excluded."
             @if outcome.judgement.bank.is_some() { " The prediction is for a single key: a transfer or a snapshot needs all of its keys." }
         }
         @if !outcome.unanswered.is_empty() { (failure_reasons(outcome)) }

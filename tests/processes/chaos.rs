@@ -19,6 +19,10 @@ fn an_experiment_ends_with_a_verdict_and_an_html_report() {
     assert!(outcome["finding"] == "kept" && outcome["faults"].as_u64() > Some(3), "{outcome}");
     assert!(outcome["acknowledged"].as_u64() > Some(100), "{outcome}");
     assert!(list(&outcome["availability"]).iter().any(|phase| phase["fault"] == "kill"), "{outcome}");
+    assert_eq!(outcome["missed"], 0, "{outcome}");
+    for promise in ["shows every strictly acknowledged write", "at most one is acknowledged"] {
+        assert!(list(&outcome["promises"]).iter().any(|it| text(&it["promise"]).contains(promise)), "{outcome}");
+    }
 
     let page = fs::read_to_string(text(&outcome["page"])).unwrap();
     assert!(page.contains("No promise was broken") && page.contains("n5"));
@@ -130,15 +134,15 @@ async fn no_data_is_lost_when_disks_are_lost_one_after_another() {
     assert!(outcome["faults"].as_u64() >= Some(2), "{outcome}");
 }
 
-/// Each client is on the same side of the partition as one node. Requests with `pr=quorum` and `pw=quorum` wait while
-/// that side has too few primaries of the key.
+/// Each client is on the same side of the partition as one node. Default requests wait while that side has too few
+/// primaries of the key.
 #[test]
-fn clients_on_both_sides_of_a_partition_complete_fewer_strict_requests() {
+fn clients_on_both_sides_of_a_partition_complete_fewer_default_requests() {
     let starling = Starling::without_cluster();
     let report_dir = starling.home().join("report");
     let run = ["chaos", "run", "--seed", "12", "--duration", "12s", "--rate", "300", "--faults", "partition"];
-    let strict = ["--workload", "register", "--split-clients", "--pr", "quorum", "--pw", "quorum"];
-    let outcome = starling.json(0, &[&run[..], &strict, &["--report", report_dir.to_str().unwrap()]].concat());
+    let split = ["--workload", "register", "--split-clients"];
+    let outcome = starling.json(0, &[&run[..], &split, &["--report", report_dir.to_str().unwrap()]].concat());
     assert_eq!(outcome["finding"], "kept", "{outcome}");
 
     let report: Value = serde_json::from_slice(&fs::read(report_dir.join("report.json")).unwrap()).unwrap();
@@ -150,6 +154,20 @@ fn clients_on_both_sides_of_a_partition_complete_fewer_strict_requests() {
         |seconds: &[(u64, u64)]| seconds.iter().map(|(reads, _)| *reads as f64).sum::<f64>() / seconds.len() as f64;
     assert!(!partitioned.is_empty(), "{healthy:?}");
     assert!(mean(&partitioned) < 0.7 * mean(&healthy), "partitioned: {partitioned:?}, healthy: {healthy:?}");
+}
+
+#[test]
+fn a_sloppy_experiment_expects_writes_on_both_sides_of_a_partition() {
+    let starling = Starling::without_cluster();
+    let report_dir = starling.home().join("report");
+    let run = ["chaos", "run", "--seed", "12", "--duration", "12s", "--rate", "100", "--faults", "partition"];
+    let sloppy = ["--sloppy", "--split-clients", "--report", report_dir.to_str().unwrap()];
+    let outcome = starling.json(0, &[&run[..], &sloppy].concat());
+    assert!(outcome["finding"] == "kept" && outcome["strict_requests"].as_u64() > Some(0), "{outcome}");
+
+    let report: Value = serde_json::from_slice(&fs::read(report_dir.join("report.json")).unwrap()).unwrap();
+    let favours_writes = |forecast: &Value| forecast["writes"].as_u64() > forecast["reads"].as_u64();
+    assert!(list(&report["forecasts"]).iter().any(favours_writes), "{}", report["forecasts"]);
 }
 
 #[test]
@@ -166,6 +184,7 @@ fn an_invalid_experiment_is_refused() {
     assert!(refused(&["--containers", "n1,n2,n3", "--faults", "wipe"]).contains("keep their volumes"));
     assert!(refused(&["--workload", "maps", "--last-write-wins"]).contains("maps merge concurrent updates"));
     assert!(refused(&["--workload", "strict", "--r", "one"]).contains("always use a majority"));
+    assert!(refused(&["--workload", "strict", "--sloppy"]).contains("always use a majority"));
     assert!(refused(&["--workload", "ordered", "--regions", "2"]).contains("leave out --regions"));
     assert!(refused(&["--workload", "bank", "--regions", "2"]).contains("strict or bank"));
     assert!(refused(&["--workload", "tables", "--containers", "n1,n2,n3"]).contains("HTTP ports"));

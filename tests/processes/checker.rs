@@ -45,8 +45,8 @@ async fn a_value_that_no_recorded_write_explains_is_noticed() {
 #[should_panic(expected = "never checked: [\"stale read\"]")]
 async fn a_verdict_fails_if_it_never_checked_an_assertion_of_the_test() {
     let mut recorded = recorded_cart().await;
-    // A read without `pr` is allowed to be stale, so it does not test the assertion `StaleRead`.
-    recorded.carts.get("alice").await.unwrap();
+    // A sloppy read is allowed to be stale, so it does not test the assertion `StaleRead`.
+    recorded.carts.get("alice").sloppy().await.unwrap();
     recorded.recorder.judge_without_read_repair(&mut recorded.cluster, &[AcknowledgedWriteLost, StaleRead]).await;
 }
 

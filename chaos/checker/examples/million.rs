@@ -123,6 +123,8 @@ impl Key {
                 attempts: 1,
                 settled_by: None,
                 strict_read: None,
+                is_conditional: false,
+                applies_once: false,
                 outcome: WriteOutcome::Unknown,
             });
         }
@@ -156,5 +158,14 @@ impl Key {
 fn acknowledged(change: Change, context: Option<ContextId>) -> OperationKind {
     let stored_by = vec![NodeId(1), NodeId(2)];
     let outcome = WriteOutcome::Acknowledged(Acknowledgement { context, siblings: 1, stored_by });
-    OperationKind::Write(Write { change, quorum: QUORUM, attempts: 1, settled_by: None, strict_read: None, outcome })
+    OperationKind::Write(Write {
+        change,
+        quorum: QUORUM,
+        attempts: 1,
+        settled_by: None,
+        strict_read: None,
+        is_conditional: false,
+        applies_once: false,
+        outcome,
+    })
 }

@@ -17,6 +17,7 @@ pub enum Assertion {
     DeleteUndone,
     SeveralWinners,
     ShownTwice,
+    ConditionMetTwice,
     ExpiredShown,
     AdditionLost,
     RemovalUndone,
@@ -26,7 +27,7 @@ pub enum Assertion {
 }
 
 impl Assertion {
-    pub const ALL: [Assertion; 18] = [
+    pub const ALL: [Assertion; 19] = [
         Assertion::AcknowledgedWriteLost,
         Assertion::FailedWriteVisible,
         Assertion::ReplicasDiffer,
@@ -39,6 +40,7 @@ impl Assertion {
         Assertion::DeleteUndone,
         Assertion::SeveralWinners,
         Assertion::ShownTwice,
+        Assertion::ConditionMetTwice,
         Assertion::ExpiredShown,
         Assertion::AdditionLost,
         Assertion::RemovalUndone,
@@ -66,6 +68,9 @@ impl Assertion {
             Assertion::DeleteUndone => "what an acknowledged delete had in its context stays deleted",
             Assertion::SeveralWinners => "a key of a last-write-wins bucket has one value",
             Assertion::ShownTwice => "a write is shown once, however often it was carried out",
+            Assertion::ConditionMetTwice => {
+                "of the writes that are conditional on one state, at most one is acknowledged"
+            }
             Assertion::ExpiredShown => "a value that has expired by everybody's clock is not seen",
             Assertion::AdditionLost => "an acknowledged increment, element or field stays until a removal has seen it",
             Assertion::RemovalUndone => "a removed increment, element or field does not return",
@@ -92,6 +97,7 @@ impl fmt::Display for Assertion {
             Assertion::DeleteUndone => "delete undone",
             Assertion::SeveralWinners => "several winners",
             Assertion::ShownTwice => "shown twice",
+            Assertion::ConditionMetTwice => "condition met twice",
             Assertion::ExpiredShown => "expired shown",
             Assertion::AdditionLost => "addition lost",
             Assertion::RemovalUndone => "removal undone",

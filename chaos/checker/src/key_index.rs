@@ -319,6 +319,10 @@ impl Strictness {
         (primaries > 0).then(|| Strictness { copies, needed: copies.saturating_sub(primaries) + 1 })
     }
 
+    pub fn of_majority(copies: u8) -> Strictness {
+        Strictness { copies, needed: copies.div_ceil(2) }
+    }
+
     pub fn is_met_by(self, quorum: RequestedQuorum) -> bool {
         quorum.copies == self.copies && quorum.primaries >= self.needed
     }

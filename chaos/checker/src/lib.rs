@@ -20,7 +20,7 @@
 //! another. Contexts also cover tombstones, which reads do not show. Where this could cause a false accusation, the checker
 //! assumes that every delete which did not fail was applied.
 //!
-//! A read is *strict* for a write if their quorums of primaries overlap: `pw + pr > n`.
+//! A read is *strict* for a write if their quorums of primaries overlap: `pw + pr > n`. The default quorums do.
 //!
 //! # Assertions
 //!
@@ -37,9 +37,11 @@
 //! - [`HintsLeft`](Assertion::HintsLeft): At the end no node holds hints.
 //! - [`ExpiredShown`](Assertion::ExpiredShown): A value that has expired by every node's clock is not visible.
 //! - [`ContextWentBackwards`](Assertion::ContextWentBackwards): The clock of a strict read covers every clock that an
-//!   overlapping quorum held before. Such a clock is known from a read that waited for its repair, and from the context
-//!   of an acknowledged write. A read that did not wait proves nothing: it may have reached the only replica with a
-//!   write.
+//!   overlapping quorum held before. Such a clock is known from a read that waited for its repair, as a default get does,
+//!   and from the context of an acknowledged write. A read that did not wait proves nothing: it may have reached the only
+//!   replica with a write.
+//! - [`ConditionMetTwice`](Assertion::ConditionMetTwice): Of two conditional puts that a majority of the primaries has
+//!   acknowledged, one covers the other, unless the key may have been removed in between.
 //!
 //! For buckets that keep siblings:
 //!
@@ -51,8 +53,7 @@
 //! - [`Resurrected`](Assertion::Resurrected), [`DeleteUndone`](Assertion::DeleteUndone): At the end nothing is present
 //!   that an acknowledged put or delete covers. A strict read shows nothing that a strict delete covers.
 //! - [`StaleRead`](Assertion::StaleRead): A strict read shows every write that was acknowledged before it, or something
-//!   that covers this write. A delete that had begun is an excuse. `r` and `w` also count fallbacks, so they do not
-//!   promise this under faults.
+//!   that covers this write. A delete that had begun is an excuse. Sloppy quorums do not promise this.
 //!
 //! For last-write-wins buckets, a write covers everything that its coordinator held, so contexts do not tell which
 //! values may be gone. A key has at most one value ([`SeveralWinners`](Assertion::SeveralWinners)). It has a value if
@@ -91,7 +92,7 @@
 //!   disks are counted from zero again.
 //! - **Late attempts** ([`Write::attempts`]). A key recognises a repeated request only for a while. So a write that was
 //!   attempted several times may come back after it was superseded, if others may have written the key
-//!   [`RING_SIZE`](starling_core::request::RING_SIZE) times.
+//!   [`RING_SIZE`](starling_core::request::RING_SIZE) times. A write that [applies once](Write::applies_once) has no such excuse.
 //! - **Deletes without a context** remove what the node reads. They may have removed any write that was invoked before
 //!   they ended. A delete with an unknown outcome, or with several attempts, may have removed any write, unless
 //!   [`Write::settled_by`] is known. The read of such a delete may be stale. So the checker requires the

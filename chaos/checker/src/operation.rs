@@ -65,6 +65,9 @@ pub struct Write {
     pub settled_by: Option<u64>,
     /// For a removal without a context: the quorum of the node's read, if the recorder knows that only primaries answered it.
     pub strict_read: Option<RequestedQuorum>,
+    pub is_conditional: bool,
+    /// The nodes refuse a retry that they cannot judge, so no attempt may bring the write back (R66).
+    pub applies_once: bool,
     pub outcome: WriteOutcome,
 }
 
@@ -105,7 +108,8 @@ pub struct Acknowledgement {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Read {
     pub quorum: RequestedQuorum,
-    /// Whether the read was answered only after read repair had brought the result to its quorum.
+    /// Whether the read was answered only after read repair had brought the result to its quorum. See also
+    /// [`RequestedQuorum::waits_by_default`].
     pub waits_for_repair: bool,
     pub outcome: ReadOutcome,
 }
@@ -158,8 +162,33 @@ impl RequestedQuorum {
         }
     }
 
+    /// Whether the quorum needs a majority of the primaries. Any two such quorums share a primary.
+    pub fn has_majority(self) -> bool {
+        self.primaries > self.copies / 2
+    }
+
+    /// Whether a get waits until this quorum holds its result, even if it does not ask for that. A get with a larger quorum
+    /// waits only for a majority.
+    pub fn waits_by_default(self) -> bool {
+        self.primaries == self.copies / 2 + 1
+    }
+
     pub(crate) fn is_of_reply(self) -> bool {
         self == RequestedQuorum::OF_REPLY
+    }
+}
+
+impl OperationKind {
+    /// Takes away all promises that depend on overlapping quorums.
+    pub fn make_sloppy(&mut self) {
+        match self {
+            OperationKind::Read(read) => read.quorum.primaries = 0,
+            OperationKind::Write(write) => {
+                write.quorum.primaries = 0;
+                write.strict_read = None;
+                write.applies_once = false;
+            }
+        }
     }
 }
 
@@ -209,9 +238,9 @@ impl Write {
     /// A key remembers only the last [`RING_SIZE`] superseded attempts. Clients cannot see which attempts were
     /// superseded, so all other attempts on the key count.
     ///
-    /// A receipt lasts longer (R38), but a history does not show whether a retry has left a receipt.
+    /// A receipt lasts longer (R38), but a history does not show whether a retry with an undated id has left a receipt.
     pub(crate) fn may_be_repeated(&self, attempts_on_key: u64) -> bool {
-        self.attempts > 1 && attempts_on_key - u64::from(self.attempts) >= RING_SIZE as u64
+        !self.applies_once && self.attempts > 1 && attempts_on_key - u64::from(self.attempts) >= RING_SIZE as u64
     }
 }
 

@@ -1,6 +1,7 @@
 //! One test binary, so that the shared code is compiled once.
 
 mod causality;
+mod conditions;
 mod data_types;
 mod durability;
 mod expiry;

@@ -196,7 +196,16 @@ impl Bucket {
         let get = Read { quorum: MAJORITY, waits_for_repair: false, outcome: ReadOutcome::Found(found) };
         let change = value.map_or(Change::Delete { context }, |value| Change::Put { value: ValueId(value), context });
         let outcome = WriteOutcome::Acknowledged(Acknowledgement::default());
-        let write = Write { change, quorum: MAJORITY, attempts: 1, settled_by: None, strict_read: None, outcome };
+        let write = Write {
+            change,
+            quorum: MAJORITY,
+            attempts: 1,
+            settled_by: None,
+            strict_read: None,
+            is_conditional: false,
+            applies_once: false,
+            outcome,
+        };
         for kind in [OperationKind::Read(get), OperationKind::Write(write)] {
             let (key, invoked) =
                 (ObjectKey::new(self.name.clone(), key).expect("a short key"), 10 * operations.len() as u64);

@@ -35,9 +35,10 @@ pub(crate) fn merge_attempts(attempts: &[Attempt]) -> Vec<Operation> {
 
 fn merge((first, earlier): (Operation, Write), (last, later): (Operation, Write)) -> (Operation, Write) {
     let (change, attempts) = (earlier.change, earlier.attempts.saturating_add(later.attempts));
+    let applies_once = earlier.applies_once && later.applies_once;
     let decisive = if decides(&later.outcome, &earlier.outcome) { later } else { earlier };
     let operation = Operation { invoked: first.invoked.min(last.invoked), ended: first.ended.max(last.ended), ..first };
-    (operation, Write { change, attempts, ..decisive })
+    (operation, Write { change, attempts, applies_once, ..decisive })
 }
 
 /// Whether the later attempt's outcome becomes the outcome of the whole write. One acknowledged attempt makes the write
@@ -59,8 +60,16 @@ mod tests {
     fn attempt(invoked: u64, attempts: u32, outcome: WriteOutcome) -> Attempt {
         let quorum = RequestedQuorum { replicas: 2, primaries: 0, copies: 3 };
         let change = Change::Put { value: ValueId(1), context: None };
-        let kind =
-            OperationKind::Write(Write { change, quorum, attempts, settled_by: None, strict_read: None, outcome });
+        let kind = OperationKind::Write(Write {
+            change,
+            quorum,
+            attempts,
+            settled_by: None,
+            strict_read: None,
+            is_conditional: false,
+            applies_once: false,
+            outcome,
+        });
         let key = ObjectKey::new("carts".parse().unwrap(), "alice").unwrap();
         let operation = Operation { session: Session(1), key, invoked, ended: invoked + 10, kind };
         Attempt { request: Some(RequestId(1)), operation }

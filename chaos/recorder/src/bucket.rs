@@ -4,9 +4,9 @@ use std::future::IntoFuture;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use starling_client::{ClientError, Context, Fetched, Stored};
+use futures::{FutureExt as _, TryFutureExt as _};
+use starling_client::{ClientError, Context, Error, Fetched, Stored};
 use starling_core::condition::Condition;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
@@ -66,6 +66,10 @@ impl Get {
     pub fn pr(mut self, pr: Level) -> Get {
         self.levels.primaries = pr;
         self
+    }
+
+    pub fn sloppy(self) -> Get {
+        self.pr(Level::SLOPPY)
     }
 
     pub fn wait_for_repair(mut self, wait: bool) -> Get {
@@ -143,6 +147,10 @@ impl Write {
         self
     }
 
+    pub fn sloppy(self) -> Write {
+        self.pw(Level::SLOPPY)
+    }
+
     /// Writes with the same id are one operation.
     pub fn request(mut self, request: RequestId) -> Write {
         self.request = Some(request);
@@ -154,7 +162,11 @@ impl Write {
         self
     }
 
-    async fn send(self) -> Result<Stored, ClientError> {
+    /// Like `.await`, but the error has its kind and its code.
+    ///
+    /// # Errors
+    /// The error of the client.
+    pub async fn send(self) -> Result<Stored, Error> {
         let (request, response) = self.request_future();
         let key = object_key(&self.bucket.bucket, &self.key);
         let context = self.context.as_ref().map(Context::as_bytes);
@@ -165,7 +177,7 @@ impl Write {
         outcome
     }
 
-    fn request_future(&self) -> (RequestId, BoxFuture<'static, Result<Stored, ClientError>>) {
+    fn request_future(&self) -> (RequestId, BoxFuture<'static, Result<Stored, Error>>) {
         let (bucket, key, Levels { all, primaries }) = (&self.bucket.bucket, self.key.clone(), self.levels);
         // A macro, because a put and a delete have the same options but different types.
         macro_rules! with_options {
@@ -173,7 +185,7 @@ impl Write {
                 let write = $write.r(self.r).w(all).pw(primaries);
                 let write = self.timeout.into_iter().fold(write, |write, timeout| write.timeout(timeout));
                 let write = self.request.into_iter().fold(write, |write, request| write.request(request));
-                (write.request_id(), write.into_future())
+                (write.request_id(), write.send().boxed())
             }};
         }
         match &self.value {
@@ -195,7 +207,7 @@ impl IntoFuture for Write {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        self.send().boxed()
+        self.send().map_err(Error::into_details).boxed()
     }
 }
 

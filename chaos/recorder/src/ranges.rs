@@ -11,7 +11,6 @@ use starling_client::{Bucket, Client, ClientError, Error};
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 
-use crate::attempts::merge_attempts;
 use crate::final_state::{ANSWER_LIMIT, retry};
 use crate::recorder::Recorder;
 use crate::verdict::VerdictError;
@@ -94,7 +93,7 @@ impl RangeWorkload {
         }
         let (records, reads) = (self.recorder.records(), std::mem::take(&mut *self.reads()));
         Ok(RangeHistory {
-            operations: merge_attempts(&records.attempts),
+            operations: records.operations(),
             terms: records.values.iter().filter_map(|(id, value)| Some((*id, score_of(value)?))).collect(),
             reads,
             has_tombstone_gc: records.has_tombstone_gc,

@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use bytes::Bytes;
-use starling_checker::{DiskFate, LostDisk, Operation, Recovery, Session as SessionNumber, ValueId};
+use starling_checker::{DiskFate, LostDisk, Operation, OperationKind, Recovery, Session as SessionNumber, ValueId};
 use starling_client::Client;
 use starling_core::ids::{NodeId, RequestId};
 use starling_core::name::{BucketType, ObjectKey};
 
+use crate::attempts::merge_attempts;
 use crate::session::Session;
 use crate::strict::{StrictOptions, StrictSession, StrictWorkload};
 
@@ -33,6 +34,7 @@ pub(crate) struct Records {
     pub lost_disks: Vec<LostDisk>,
     pub recoveries: Vec<Recovery>,
     pub has_tombstone_gc: bool,
+    pub has_sloppy_quorums: bool,
     pub strict: Option<StrictWorkload>,
 }
 
@@ -42,6 +44,23 @@ pub(crate) struct Attempt {
     /// `None` for a read, and for a change of a typed key.
     pub request: Option<RequestId>,
     pub operation: Operation,
+}
+
+impl Records {
+    /// All operations, with only the promises that hold in this history.
+    pub fn operations(&self) -> Vec<Operation> {
+        let mut operations = merge_attempts(&self.attempts);
+        for Operation { kind, .. } in &mut operations {
+            if self.has_sloppy_quorums {
+                kind.make_sloppy();
+            }
+            // A first attempt is never refused, and tombstone GC removes the receipt that would hide a late one.
+            if let OperationKind::Write(write) = kind {
+                write.applies_once &= !self.has_tombstone_gc;
+            }
+        }
+        operations
+    }
 }
 
 impl Default for Recorder {
@@ -86,6 +105,12 @@ impl Recorder {
     /// Tells the checker that nodes may remove tombstones during the test.
     pub fn allow_tombstone_gc(&self) {
         self.update(|records| records.has_tombstone_gc = true);
+    }
+
+    /// Tells the checker that no two quorums have to overlap, whatever the requests ask for. That is so in sloppy buckets, and
+    /// across linked regions.
+    pub fn assume_sloppy_quorums(&self) {
+        self.update(|records| records.has_sloppy_quorums = true);
     }
 
     /// Records that the disk of this node was lost or rolled back, and that the node does not return.

@@ -7,7 +7,7 @@ use starling_checker::{
     Acknowledgement, Change, ContextId, Found, Operation, OperationKind, Read, ReadOutcome, RequestedQuorum,
     Session as SessionNumber, ValueId, Write, WriteOutcome,
 };
-use starling_client::{Client, ClientError, Fetched, Stored};
+use starling_client::{Client, ClientError, Error, Fetched, Stored};
 use starling_core::condition::Condition;
 use starling_core::ids::{NodeId, RequestId};
 use starling_core::layout::Layout;
@@ -15,7 +15,7 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::quorum::{Level, Quorum};
 use starling_core::report::{Outcome, ReplicaReport, Role};
 use starling_proto::bulk::Results;
-use starling_proto::data::{PutReply, PutRequest, RequestError};
+use starling_proto::data::{PutReply, PutRequest, RequestError, TOO_FEW_PRIMARIES};
 
 use crate::bucket::Bucket;
 use crate::direct_client::DirectClient;
@@ -135,10 +135,12 @@ impl Session {
             attempts: ANY_NUMBER,
             settled_by: None,
             strict_read: None,
+            is_conditional: false,
+            applies_once: request.date().is_some() && quorum.has_majority(),
             outcome: WriteOutcome::Unknown,
         };
         let (session, invoked) = (self.clone(), self.recorder.now());
-        PendingWrite { session, layout, key, request, has_condition: false, invoked, write }
+        PendingWrite { session, layout, key, request, invoked, write }
     }
 
     pub(crate) async fn read(
@@ -153,7 +155,8 @@ impl Session {
         let copies = self.client.layout().replicas_of(key.bucket());
         let Ok(quorum) = Quorum::of_read(levels.all, levels.primaries, copies) else { return fetched };
         let outcome = fetched.as_ref().map_or(ReadOutcome::Failed, |fetched| ReadOutcome::Found(found(&key, fetched)));
-        let read = Read { quorum: RequestedQuorum::new(quorum, copies), waits_for_repair, outcome };
+        let quorum = RequestedQuorum::new(quorum, copies);
+        let read = Read { quorum, waits_for_repair: waits_for_repair || quorum.waits_by_default(), outcome };
         self.record(None, key, invoked, OperationKind::Read(read));
         fetched
     }
@@ -187,18 +190,17 @@ pub(crate) struct PendingWrite {
     layout: Arc<Layout>,
     key: ObjectKey,
     request: RequestId,
-    has_condition: bool,
     invoked: u64,
     write: Write,
 }
 
 impl PendingWrite {
     pub fn with_condition(mut self, has_condition: bool) -> PendingWrite {
-        self.has_condition = has_condition;
+        self.write.is_conditional = has_condition;
         self
     }
 
-    pub fn end(mut self, outcome: &Result<Stored, ClientError>) {
+    pub fn end(mut self, outcome: &Result<Stored, Error>) {
         match outcome {
             Ok(stored) => {
                 let context = stored.context();
@@ -206,7 +208,7 @@ impl PendingWrite {
                 self.acknowledge(context, stored.siblings(), stored.replicas());
                 self.set_attempts(stored.attempts(), stored.via(), stored.replicas());
             }
-            Err(error) if is_nothing_done(error) => self.fail(),
+            Err(error) if is_nothing_done(error.details()) => self.fail(),
             Err(_) => {}
         }
     }
@@ -223,6 +225,7 @@ impl PendingWrite {
                 | RequestError::NotServing(_)
                 | RequestError::ConditionNotMet(_),
             ) => self.fail(),
+            Err(RequestError::Other(other)) if other.kind == TOO_FEW_PRIMARIES => self.fail(),
             Err(_) => {}
         }
     }
@@ -252,8 +255,9 @@ impl PendingWrite {
         let was_asked = |node: NodeId| layout.member(node).is_some_and(|member| member.address == via);
         let is_first = |node: NodeId| self.layout.primaries_of(&self.key).first() == Some(&node);
         let coordinator = replicas.first().filter(|report| report.role == Role::Primary).map(|report| report.node);
-        let was_not_forwarded = coordinator
-            .is_some_and(|node| was_asked(node) && !may_be_rebuilding(node) && (!self.has_condition || is_first(node)));
+        let was_not_forwarded = coordinator.is_some_and(|node| {
+            was_asked(node) && !may_be_rebuilding(node) && (!self.write.is_conditional || is_first(node))
+        });
         self.write.attempts = if attempts == 1 && was_not_forwarded { 1 } else { ANY_NUMBER };
     }
 }

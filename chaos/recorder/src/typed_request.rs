@@ -84,7 +84,16 @@ impl TypedRequest<'_> {
         let majority = Quorum::of_read(Level::Quorum, Level::Quorum, copies).map_err(invalid)?;
         let strict_read = self.log.had_no_fault_since(invoked).then(|| RequestedQuorum::new(majority, copies));
         for change in parts {
-            let write = Write { change, quorum, attempts, settled_by: None, strict_read, outcome: outcome.clone() };
+            let write = Write {
+                change,
+                quorum,
+                attempts,
+                settled_by: None,
+                strict_read,
+                is_conditional: false,
+                applies_once: false,
+                outcome: outcome.clone(),
+            };
             self.log.append(self.key, invoked, OperationKind::Write(write));
         }
         let (stored, Some(value)) = reply? else { return Ok(None) };

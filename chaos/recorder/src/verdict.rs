@@ -7,7 +7,6 @@ use starling_checker::{History, InvalidHistory, Verdict};
 use starling_client::Client;
 use starling_core::ids::NodeId;
 
-use crate::attempts::merge_attempts;
 use crate::final_state::{ANSWER_LIMIT, FinalStateReader};
 use crate::recorder::{Recorder, Records};
 use crate::strict::StrictWorkload;
@@ -65,7 +64,7 @@ fn history(records: &Records, client: &Client) -> Result<History, InvalidHistory
     for (value, bytes) in &records.values {
         history.name_value(*value, bytes.escape_ascii().to_string());
     }
-    for operation in merge_attempts(&records.attempts) {
+    for operation in records.operations() {
         history.record(operation)?;
     }
     for operation in records.strict.iter().flat_map(StrictWorkload::operations) {

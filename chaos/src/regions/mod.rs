@@ -115,7 +115,7 @@ impl<'a> RegionsRun<'a> {
             clusters,
             wan,
             bucket: bucket.with_type(experiment.workload.bucket_type()),
-            recorder: Recorder::default(),
+            recorder: recorder_of_regions(),
             metrics: Arc::new(Metrics::new(started)),
             stage: Cell::new(Stage::Running),
             is_interrupted: watch::Sender::new(false),
@@ -218,4 +218,11 @@ impl<'a> RegionsRun<'a> {
     fn keep_data(&self) -> String {
         self.clusters.iter().map(TestCluster::keep_data).collect::<Vec<_>>().join(", ")
     }
+}
+
+/// The quorums of two regions do not overlap.
+fn recorder_of_regions() -> Recorder {
+    let recorder = Recorder::default();
+    recorder.assume_sloppy_quorums();
+    recorder
 }

@@ -71,6 +71,10 @@ pub struct SingleRun {
     /// Put the zones in three regions, with round trips of 80 ms, or of 10, 70 and 80 ms
     #[arg(long, conflicts_with = "regions")]
     pub stretched: bool,
+    /// Use sloppy quorums for half of the requests, and in most seeds as the default of the buckets [default: if the
+    /// deliberate fault needs them]
+    #[arg(long, conflicts_with_all = ["tables", "transactions", "backups"])]
+    pub sloppy: bool,
     /// Whether an operator rolls back, links, unlinks and changes sibling modes [default: if the deliberate fault needs that;
     /// without a fault, in one seed of five that has no strict keys]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -141,6 +145,9 @@ pub struct Campaign {
     /// Put the zones in three regions in every seed
     #[arg(long, conflicts_with = "regions")]
     pub stretched: bool,
+    /// Use sloppy quorums in every seed, for requests and for buckets
+    #[arg(long, conflicts_with_all = ["tables", "transactions", "backups"])]
+    pub sloppy: bool,
     /// Let the operator roll back, link, unlink and change sibling modes in every seed
     #[arg(long, conflicts_with = "strict")]
     pub operator: bool,

@@ -4,7 +4,8 @@
 //! and links that the request needs. A change of the ring is no fault: it only changes which nodes these are.
 //!
 //! `request.rs` says what a request needs, `faults.rs` what the planned faults have hit, and `timeline.rs` records what
-//! the plan cannot tell. `regions.rs` adds the excuses of writes across regions.
+//! the plan cannot tell. `regions.rs` adds the excuses of writes across regions, and `uncertain_writes.rs` those
+//! of forgotten and concurrent writes.
 
 mod faults;
 mod regions;
@@ -13,6 +14,7 @@ mod retry_budget;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod uncertain_writes;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,8 +25,9 @@ use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
 use crate::scenario::Scenario;
 use crate::witness::QuorumSize;
+use crate::workload::MAJORITY;
 
-use faults::{Faults, has_just_lost_power};
+use faults::{Faults, has_just_lost_power, known_down};
 pub use faults::{is_disturbed, is_without_faults};
 pub use regions::excuse;
 pub use request::{Access, Failure, Request};
@@ -50,13 +53,17 @@ const LOST_PACKETS: Excuse =
     Excuse("failed request: lost packets among its client and its primaries", Ceiling { percent: 40, times: 8 });
 const NO_QUORUM: Excuse =
     Excuse("failed request: too few healthy nodes for its quorum", Ceiling { percent: 100, times: 45 });
+const UNJUDGED_RETRY: Excuse = Excuse(
+    "failed write: its quorum is less than a majority, but its retry has to read one",
+    Ceiling { percent: 20, times: 5 },
+);
 const SEVERAL_FAILOVERS: Excuse = Excuse(
     "failed request: had to get past a faulty host and another faulty or departed one",
     Ceiling { percent: 20, times: 25 },
 );
 const NO_TIME: Excuse = Excuse("failed request: less than 2 s to get past a fault", Ceiling { percent: 55, times: 4 });
 const LOSSY_PAIR: Excuse = Excuse(
-    "unknown write: 2 s to get past one of two primaries, which keeps losing packets",
+    "unknown sloppy write: 2 s to get past one of two primaries, which keeps losing packets",
     Ceiling { percent: 5, times: 3 },
 );
 const WRONG_CLOCKS: Excuse = Excuse("failed write: several clocks are wrong", Ceiling { percent: 10, times: 3 });
@@ -130,6 +137,16 @@ impl Circumstances<'_> {
         Faults::during(self.scenario, self.timeline, request).hosts
     }
 
+    /// Whether every running node knows, throughout a write, that too few primaries are up for it.
+    pub fn must_refuse(&self, write: &Request, placement: &Placement) -> bool {
+        let down = known_down(self.scenario, &write.during);
+        let faults = Faults::during(self.scenario, self.timeline, write);
+        let lacks_primaries = |primaries: &Vec<HostId>| {
+            primaries.iter().filter(|node| !down.contains(node)).count() < quorum_of(write, primaries).primaries
+        };
+        faults.links.is_empty() && faults.hosts.is_subset(&down) && placement.layouts.iter().all(lacks_primaries)
+    }
+
     /// The refusals that the product promises even while all nodes of this cluster are healthy.
     fn excuse_by_rule(&self, request: &Request, placement: &Placement, faults: &Faults) -> Option<Excuse> {
         let may_lack_context = self.scenario.region.is_some()
@@ -168,6 +185,10 @@ impl Circumstances<'_> {
         let faulty = faults.hosts.intersection(hosts).count();
         let is_faulty_pair = faulty > 0 && placement.layouts.iter().any(|primaries| primaries.len() < 3);
         let is_unknown = request.failure == Some(Failure::Unknown);
+        let is_sloppy = placement.layouts.iter().any(|primaries| quorum_of(request, primaries).is_sloppy());
+        let is_write = !matches!(request.access, Access::Read | Access::Scan | Access::WithIntents);
+        let needs_majority = is_write && !is_sloppy && (is_unknown || request.is_repeated);
+        let lacks_majority = || !has_quorum(&Request { levels: MAJORITY, ..request.clone() }, placement, faults);
         let is_lossy = || self.timeline.lost_packets(hosts, &request.during) > 1;
         let has_left = |node: &HostId| !placement.members.contains(node) && !faults.hosts.contains(node);
         let needs_first_primary = request.access == Access::AtFirstPrimary;
@@ -179,6 +200,7 @@ impl Circumstances<'_> {
             (FAULTY_TARGET, !request.is_repeated && request.direct.is_some_and(is_unreachable)),
             (BAD_LINKS, faults.links.iter().any(|(from, to)| hosts.contains(from) && hosts.contains(to))),
             (NO_QUORUM, !has_quorum(request, placement, faults)),
+            (UNJUDGED_RETRY, needs_majority && lacks_majority()),
             (SCAN, request.access == Access::Scan && is_faulty_pair),
             (FAULTY_PAIR, request.access == Access::WithIntents && is_faulty_pair),
             (SEVERAL_FAILOVERS, faulty > 1 || (faulty == 1 && placement.known_primaries.iter().any(has_left))),
@@ -188,7 +210,7 @@ impl Circumstances<'_> {
             (NO_TIME, request.timeout < FAILOVER && (faulty > 0 || request.access != Access::Write)),
             (UNCONFIRMED, faulty > 0 && may_refuse_retry && is_unknown),
             // The healthy primary waits for the other one, so the client takes both for slow.
-            (LOSSY_PAIR, is_faulty_pair && is_unknown && has_missed_short_deadline(request) && is_lossy()),
+            (LOSSY_PAIR, is_faulty_pair && is_sloppy && is_unknown && has_missed_short_deadline(request) && is_lossy()),
         ])
     }
 
@@ -244,6 +266,10 @@ fn first_of<const N: usize>(excuses: [(Excuse, bool); N]) -> Option<Excuse> {
     excuses.into_iter().find_map(|(excuse, holds)| holds.then_some(excuse))
 }
 
+fn quorum_of(request: &Request, primaries: &[HostId]) -> QuorumSize {
+    QuorumSize::of(request.levels.replicas, request.levels.primaries, primaries.len())
+}
+
 /// Whether the healthy nodes can form the request's quorum in each layout.
 fn has_quorum(request: &Request, placement: &Placement, faults: &Faults) -> bool {
     placement.layouts.iter().all(|primaries| {
@@ -253,7 +279,7 @@ fn has_quorum(request: &Request, placement: &Placement, faults: &Faults) -> bool
         let has_fallback = others.iter().any(|node| placement.staying.contains(node))
             && faults.links.is_empty()
             && others.iter().all(|node| !faults.hosts.contains(node));
-        let quorum = QuorumSize::of(request.levels.replicas, request.levels.primaries, primaries.len());
+        let quorum = quorum_of(request, primaries);
         let can_write = quorum.is_met(healthy + usize::from(has_fallback), healthy);
         let default_read = QuorumSize::of(Level::Default, Level::Default, primaries.len());
         match request.access {

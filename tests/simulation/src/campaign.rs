@@ -31,6 +31,7 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
         backups: arguments.backups,
         tables: arguments.tables,
         stretched: arguments.stretched,
+        sloppy: arguments.sloppy,
         operator: arguments.operator.then_some(true),
         ..SingleRun::of(0, arguments.fault)
     };
@@ -130,6 +131,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
         backups,
         tables,
         stretched,
+        sloppy,
         operator,
         ..
     } = &shrunk.single;
@@ -152,6 +154,7 @@ fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
         .chain(backups.then_some("--backups"))
         .chain(tables.then_some("--tables"))
         .chain(stretched.then_some("--stretched"))
+        .chain(sloppy.then_some("--sloppy"))
         .chain(operator.map(|_| "--operator"))
         .map(str::to_owned)
         .chain(reduction.flags())

@@ -177,7 +177,11 @@ impl MessageDescriber<'_> {
                 Err(error) => format!("cannot read {keys}: {error}"),
             },
             PeerServiceResponse::Store(reply) => match &reply.body {
-                Ok(()) => format!("stored {keys}"),
+                Ok(()) => match reply.options.is_unopposed {
+                    None => format!("stored {keys}"),
+                    Some(true) => format!("stored {keys}, and sees no rival"),
+                    Some(false) => format!("stored {keys}, and sees a rival"),
+                },
                 Err(error) => format!("did not store {keys}: {error}"),
             },
             PeerServiceResponse::GcStep(reply) => match &reply.body {

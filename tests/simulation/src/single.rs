@@ -15,7 +15,7 @@ use crate::run::Simulation;
 use crate::scenario::Scenario;
 use crate::summary::Summary;
 use crate::transcript::{KeyFilter, Transcript, Verbosity};
-use crate::workload;
+use crate::workload::{self, Sloppiness};
 
 /// The deliberate faults that only counters, sets and maps can reveal.
 const FAULTS_OF_DATA_TYPES: [Fault; 8] = [
@@ -78,7 +78,8 @@ const FAULTS_OF_OPERATOR: [Fault; 7] = [
 ];
 
 /// The deliberate faults that only ordered buckets can reveal.
-const FAULTS_OF_RANGES: [Fault; 6] = [
+const FAULTS_OF_RANGES: [Fault; 7] = [
+    Fault::IncompletePageAccepted,
     Fault::DeleteRangeFromQuorum,
     Fault::TrustOmittedTombstones,
     Fault::ShortRead,
@@ -94,6 +95,15 @@ const FAULTS_OF_INDEXES: [Fault; 5] = [
     Fault::UncheckedCandidate,
     Fault::DropReplacedEntries,
     Fault::UnindexedIntent,
+];
+
+/// The deliberate faults that show only, or far sooner, if fallbacks count.
+const FAULTS_OF_SLOPPY_QUORUMS: [Fault; 5] = [
+    Fault::CountFallbackNotFound,
+    Fault::DropNamedKey,
+    Fault::DeleteRangeFromQuorum,
+    Fault::NoOwnCounter,
+    Fault::DropMarkerUnseen,
 ];
 
 /// The deliberate faults that only transactions can reveal.
@@ -118,10 +128,14 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     workload::set_transactions(arguments.has_transactions());
     workload::set_backups(arguments.has_backups());
     workload::set_tables(arguments.has_tables());
+    workload::set_sloppiness(arguments.sloppiness());
     let scenarios = scenarios(arguments);
     let transcript = Transcript::new(verbosity(arguments), key_filter(arguments, &scenarios[0])?);
     if !arguments.json {
         scenarios.iter().for_each(|scenario| print!("{}", scenario.describe()));
+        if workload::has_sloppy_buckets() {
+            println!("  the buckets are sloppy");
+        }
         if let Some(fault) = arguments.fault {
             println!("  deliberate fault: {fault}. {}", fault.mistake());
         }
@@ -235,6 +249,7 @@ impl SingleRun {
             backups: false,
             tables: false,
             stretched: false,
+            sloppy: false,
             operator: None,
             reduction: Reduction::default(),
             json: false,
@@ -256,6 +271,18 @@ impl SingleRun {
         self.indexes
             || self.fault.is_some_and(|fault| FAULTS_OF_INDEXES.contains(&fault))
             || (self.has_transactions() && rng_for(self.seed, "indexes of transactions").random_bool(0.5))
+    }
+
+    pub fn is_sloppy(&self) -> bool {
+        self.sloppy || self.fault.is_some_and(|fault| FAULTS_OF_SLOPPY_QUORUMS.contains(&fault))
+    }
+
+    fn sloppiness(&self) -> Sloppiness {
+        match (self.is_sloppy(), rng_for(self.seed, "sloppy buckets").random_bool(0.6)) {
+            (false, _) => Sloppiness::FewRequests,
+            (true, false) => Sloppiness::ManyRequests,
+            (true, true) => Sloppiness::Buckets,
+        }
     }
 
     pub fn has_transactions(&self) -> bool {
@@ -315,6 +342,7 @@ impl SingleRun {
         .chain(self.backups.then(|| "--backups".to_owned()))
         .chain(self.tables.then(|| "--tables".to_owned()))
         .chain(self.stretched.then(|| "--stretched".to_owned()))
+        .chain(self.sloppy.then(|| "--sloppy".to_owned()))
         .chain(fault);
         all.chain(self.reduction.flags()).collect()
     }

@@ -247,6 +247,7 @@ impl CleanSeeds {
             transactions: failed.has_transactions(),
             backups: failed.has_backups(),
             tables: failed.has_tables(),
+            sloppy: failed.is_sloppy(),
             operator: Some(failed.has_operator()),
             ..SingleRun::of(seed, None)
         };

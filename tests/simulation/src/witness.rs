@@ -7,7 +7,8 @@
 //! This file follows the disks. For each synced record, `records.rs` checks its siblings and its hash tree, `hints.rs`
 //! its hints, `tombstones.rs` the removal of tombstones, and `durability.rs` how many disks have an acknowledged write.
 //! `ring_changes.rs` checks that new primaries have all data, and `messages.rs` checks what nodes send. `freshness.rs`
-//! compares the answers of reads and scans with the disks. Strict keys have ballots instead of dots, and `strict.rs` checks those.
+//! compares the answers of reads and scans with the disks, and `retries.rs` checks that a late retry is not applied.
+//! Strict keys have ballots instead of dots, and `strict.rs` checks those.
 //!
 //! Each region has its own witness. `regions.rs`, `shipments.rs` and `drains.rs` have the checks that span regions.
 //! `rollbacks.rs` follows a whole cluster back to a snapshot. `indexes.rs` checks the queries of secondary indexes, and
@@ -29,6 +30,7 @@ mod quorum_size;
 mod receipts;
 mod records;
 mod regions;
+mod retries;
 mod ring_changes;
 mod ring_log;
 mod rollbacks;
@@ -130,6 +132,8 @@ pub struct Witness {
     forgotten: BTreeMap<ObjectKey, SimTime>,
     is_watching: bool,
     typed_writes: BTreeMap<RequestId, TypedWrite>,
+    /// For each node that has got a write: whether all these attempts were [late](retries).
+    has_only_late_attempts: BTreeMap<(HostId, RequestId), bool>,
     /// Nodes that run on an old copy of their disk, and have not got a new directory yet.
     rolled_back: BTreeSet<usize>,
     pending_calls: BTreeMap<CallId, PendingCall>,
@@ -200,6 +204,7 @@ impl Witness {
             forgotten: BTreeMap::new(),
             is_watching: true,
             typed_writes: BTreeMap::new(),
+            has_only_late_attempts: BTreeMap::new(),
             rolled_back: BTreeSet::new(),
             pending_calls: BTreeMap::new(),
             index_calls: BTreeMap::new(),

@@ -9,6 +9,7 @@ mod direct;
 mod indexes;
 mod operation;
 mod ordered;
+mod race;
 mod range;
 mod regions;
 mod scan;
@@ -42,7 +43,9 @@ use crate::transcript::Transcript;
 pub use bank::{Bank, BankLog, bank_keys};
 pub use consumer::{Consumer, ConsumerCopy, CopyState, Expiry};
 pub use indexes::{GROUP_INDEX, INDEX, IndexClient, query_all};
-pub use operation::{ClientOperation, Found, Levels, MAJORITY, OperationKind, OperationLog, RequestMode, WriteResult};
+pub use operation::{
+    ClientOperation, DEFAULTS, Found, Levels, MAJORITY, OperationKind, OperationLog, RequestMode, WriteResult,
+};
 pub use range::group_of;
 pub use scan::ScanOrder;
 pub use strict::{LEASE, STRICT_TTL, StrictClient, StrictHistory, StrictLog, strict_keys};
@@ -74,6 +77,28 @@ static INDEXES: OnceLock<bool> = OnceLock::new();
 static BACKUPS: OnceLock<bool> = OnceLock::new();
 static TABLES: OnceLock<bool> = OnceLock::new();
 static TRANSACTIONS: OnceLock<bool> = OnceLock::new();
+static SLOPPINESS: OnceLock<Sloppiness> = OnceLock::new();
+
+/// Which quorums of a run are sloppy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sloppiness {
+    FewRequests,
+    ManyRequests,
+    /// The default of every bucket of the clients, unless the bucket is strict.
+    Buckets,
+}
+
+fn sloppiness() -> Sloppiness {
+    *SLOPPINESS.get_or_init(|| Sloppiness::FewRequests)
+}
+
+pub fn set_sloppiness(sloppiness: Sloppiness) {
+    SLOPPINESS.set(sloppiness).expect("no quorum has been drawn yet");
+}
+
+pub fn has_sloppy_buckets() -> bool {
+    sloppiness() == Sloppiness::Buckets
+}
 
 pub fn partitions() -> PartitionCount {
     *PARTITIONS.get_or_init(|| PartitionCount::try_from(16).expect("a power of two"))
@@ -234,6 +259,7 @@ impl WorkloadClient {
                 11..31 if self.scenario.is_linked_at(time::now()) => self.write_across_regions(number, &mut rng).await,
                 31..51 if is_ordered() => self.read_random_range(&mut rng).await,
                 51..56 if is_ordered() => self.delete_during_ranges(number, &mut rng).await,
+                94..100 => self.race(number, &mut rng).await,
                 _ => self.run_operation(number, &mut rng).await,
             }
         }
@@ -386,15 +412,20 @@ async fn connect(scenario: &Scenario, network: &NetworkHandle) -> Option<Client>
     None
 }
 
-/// Half of the requests use strict quorums, because only these give guarantees that the checker can test exactly.
+/// Even in a sloppy run, half of the requests need a majority of the primaries, because only these give guarantees that the
+/// checker can test exactly.
 fn draw_levels(rng: &mut SimRng) -> Levels {
-    let quorum = Level::Quorum;
+    let primaries = match sloppiness() {
+        Sloppiness::ManyRequests => Level::SLOPPY,
+        Sloppiness::FewRequests | Sloppiness::Buckets => Level::Default,
+    };
     match rng.random_range(0..10) {
-        0..5 => Levels { replicas: quorum, primaries: quorum },
-        5..7 => Levels { replicas: quorum, primaries: Level::Default },
-        7 => Levels { replicas: Level::One, primaries: Level::Default },
-        8 => Levels { replicas: quorum, primaries: Level::One },
-        _ => Levels { replicas: Level::All, primaries: Level::Default },
+        0..5 if has_sloppy_buckets() => MAJORITY,
+        0..5 => DEFAULTS,
+        5..7 => Levels { primaries, ..DEFAULTS },
+        7 => Levels { replicas: Level::One, primaries },
+        8 => Levels { primaries: if rng.random() { Level::One } else { Level::SLOPPY }, ..DEFAULTS },
+        _ => Levels { replicas: Level::All, primaries },
     }
 }
 

@@ -41,7 +41,7 @@ pub fn check(index: &KeyIndex<'_>, report: &mut Report<'_>) {
         addition.check_kept(&views, report);
         addition.check_removed(&views, report);
     }
-    let sloppy = index.reads.iter().filter(|read| read.quorum().primaries == 0 && !read.quorum().is_of_reply());
+    let sloppy = index.reads.iter().filter(|read| !read.quorum().has_majority() && !read.quorum().is_of_reply());
     report.missed(sloppy.filter(|read| additions.iter().any(|addition| addition.is_missed_by(read))).count() as u64);
 }
 

@@ -2,6 +2,7 @@
 
 mod clock_regressions;
 mod completions;
+mod conditions;
 mod convergence;
 mod data_types;
 mod deletes;
@@ -76,12 +77,16 @@ fn check_key(index: &KeyIndex<'_>, mode: Option<SiblingMode>, scope: Scope, repo
     visible_values::check(index, report);
     match mode {
         None => last_write_wins::check_some_value(index, scope, report),
-        Some(SiblingMode::LastWriteWins) => last_write_wins::check(index, scope, report),
+        Some(SiblingMode::LastWriteWins) => {
+            last_write_wins::check(index, scope, report);
+            conditions::check_last_write_wins(index, report);
+        }
         Some(SiblingMode::Keep) => {
             let mut ancestry = Ancestry::default();
             let reported = superseded::check_shown_together(index, &mut ancestry, report);
             deletes::check_reads(index, report);
             stale_reads::check(index, &mut ancestry, report);
+            conditions::check(index, &mut ancestry, report);
             if have_converged {
                 superseded::check_final_state(index, &reported, report);
             }

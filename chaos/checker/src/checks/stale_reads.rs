@@ -53,7 +53,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Counts reads without strict quorums that missed an acknowledged write. This breaks no promise, but helps users to choose
+    /// Counts reads without a majority of the primaries that missed an acknowledged write. This breaks no promise, but helps users to choose
     /// their quorums.
     fn count_missed(mut self) -> u64 {
         let index = self.index;
@@ -61,7 +61,7 @@ impl Pass<'_> {
             (0..index.writes.len()).filter(|at| !index.writes[*at].write.change.is_delete() && index.is_durable(*at));
         let mut completions = Completions::new(durable.map(|at| (index.writes[at].entry, at)).collect());
         let mut missed = 0;
-        for read in index.reads.iter().filter(|read| Strictness::of_read(read.quorum()).is_none()) {
+        for read in index.reads.iter().filter(|read| !read.quorum().has_majority()) {
             completions.newly_ended_before(read.entry).for_each(|(_, write)| self.require(write));
             self.drop_deleted(read);
             let required = self.required.clone();

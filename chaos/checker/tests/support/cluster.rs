@@ -194,6 +194,8 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
             attempts: u32::try_from(attempts.len()).unwrap(),
             settled_by: None,
             strict_read: None,
+            is_conditional: false,
+            applies_once: false,
             outcome,
         };
         Running::Write { write, request }
@@ -245,6 +247,7 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
             typed: None,
             exceeds_limits: false,
             is_retry: false,
+            remembered_since: None,
             receipt_only: false,
             fresh_birth,
         };

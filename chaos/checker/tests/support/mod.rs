@@ -60,6 +60,8 @@ fn write(change: Change) -> Step {
         attempts: 1,
         settled_by: None,
         strict_read: None,
+        is_conditional: false,
+        applies_once: false,
         outcome,
     }))
 }
@@ -114,6 +116,16 @@ impl Step {
 
     pub fn attempts(mut self, attempts: u32) -> Step {
         self.written().attempts = attempts;
+        self
+    }
+
+    pub fn conditional(mut self) -> Step {
+        self.written().is_conditional = true;
+        self
+    }
+
+    pub fn applying_once(mut self) -> Step {
+        self.written().applies_once = true;
         self
     }
 

@@ -123,12 +123,15 @@ struct RunArgs {
     /// Replicas that have to store a write
     #[arg(long, value_name = "LEVEL", default_value = "quorum")]
     w: Level,
-    /// How many of the replicas that answer a read have to be primaries: strict quorums
+    /// How many of the replicas that answer a read have to be primaries [default: all of them]
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
     pr: Level,
-    /// How many of the replicas that store a write have to be primaries
+    /// How many of the replicas that store a write have to be primaries [default: all of them]
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
     pw: Level,
+    /// Let fallbacks count in quorums: more requests are answered, but reads can miss acknowledged writes
+    #[arg(long, conflicts_with_all = ["pr", "pw"])]
+    sloppy: bool,
     /// Keep only the last of concurrent values, by the nodes' clocks, instead of siblings
     #[arg(long)]
     last_write_wins: bool,
@@ -217,6 +220,7 @@ impl RunArgs {
             (None, true) => 100,
             (None, false) => 500,
         };
+        let primaries = |level: Level| if self.sloppy { Level::SLOPPY } else { level };
         Ok(Experiment {
             // A small seed is easy to type.
             seed: self.seed.unwrap_or_else(|| rand::random_range(1..1_000_000)),
@@ -228,9 +232,9 @@ impl RunArgs {
             faults,
             workload: self.workload,
             r: self.r.to_string(),
-            pr: self.pr.to_string(),
+            pr: primaries(self.pr).to_string(),
             w: self.w.to_string(),
-            pw: self.pw.to_string(),
+            pw: primaries(self.pw).to_string(),
             last_write_wins: self.last_write_wins,
             split_clients: self.split_clients,
             rate: self.rate.unwrap_or(default_rate),

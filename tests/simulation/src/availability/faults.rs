@@ -127,6 +127,21 @@ pub fn is_disturbed(scenario: &Scenario, session: usize, during: &RangeInclusive
             .any(|scheduled| scheduled.fault.changes_ring() && has_effect(scenario, scheduled, during))
 }
 
+/// The nodes that are killed or without power throughout these nanoseconds, and have been for so long that all nodes know it.
+pub fn known_down(scenario: &Scenario, during: &RangeInclusive<u64>) -> BTreeSet<HostId> {
+    let mut down = BTreeSet::new();
+    for ScheduledFault { fault, start, duration, .. } in &scenario.faults {
+        let end = (*start + *duration).min(scenario.load_end());
+        let is_known = (*start + RECOVERY).0 <= *during.start() && *during.end() < end.0;
+        match fault {
+            InjectedFault::Kill { node } if is_known => down.extend([node]),
+            InjectedFault::PowerLoss { nodes, .. } if is_known => down.extend(nodes),
+            _ => {}
+        }
+    }
+    down
+}
+
 /// A node that loses power resets no connection. So an idle client notices the restart only with its next request.
 pub fn has_just_lost_power(scenario: &Scenario, node: HostId, during: &RangeInclusive<u64>) -> bool {
     scenario.faults.iter().any(|ScheduledFault { fault, start, .. }| {

@@ -60,6 +60,10 @@ pub enum Failure {
     RetriesSpent,
     /// The write may have been applied.
     Unknown,
+    /// `request_forgotten` (R66).
+    Forgotten,
+    /// `concurrent_write` (R65).
+    Concurrent,
     Other,
 }
 
@@ -126,6 +130,8 @@ impl Failure {
             WriteResult::UnlinkedContext => Some(Failure::UnlinkedContext),
             WriteResult::RetriesSpent => Some(Failure::RetriesSpent),
             WriteResult::Unknown => Some(Failure::Unknown),
+            WriteResult::Forgotten => Some(Failure::Forgotten),
+            WriteResult::Concurrent => Some(Failure::Concurrent),
             WriteResult::NotApplied => Some(Failure::Other),
         }
     }

@@ -35,7 +35,7 @@ fn pause(start: u64, end: u64, number: usize) -> (u64, u64, InjectedFault) {
     (start, end, InjectedFault::Pause { node: node(number) })
 }
 
-/// A read at a majority of the primaries that fails after a second.
+/// A default read that fails after a second.
 fn read(start: u64) -> Request {
     Request {
         session: 0,
@@ -44,7 +44,7 @@ fn read(start: u64) -> Request {
         timeout: FAILOVER,
         direct: None,
         is_repeated: false,
-        levels: Levels { replicas: Level::Quorum, primaries: Level::Quorum },
+        levels: workload::DEFAULTS,
         access: Access::Read,
         failure: Some(Failure::Other),
         description: String::new(),
@@ -101,7 +101,7 @@ fn a_healthy_majority_of_the_primaries_must_answer_if_it_has_time() {
 fn a_fallback_replaces_a_primary_only_in_a_sloppy_write() {
     let scenario = scenario([pause(10, 12, 2)]);
     let of_pair = |request| excuse_in(&scenario, &Timeline::default(), &[&[1, 2]], &request);
-    let levels = Levels { replicas: Level::Quorum, primaries: Level::Default };
+    let levels = Levels { replicas: Level::Quorum, primaries: Level::SLOPPY };
     assert_eq!(of_pair(Request { levels, ..write(11) }), None);
     assert_eq!(of_pair(write(11)), Some(NO_QUORUM));
     for access in [Access::Read, Access::ReadThenWrite] {
@@ -216,4 +216,32 @@ fn a_fault_of_another_region_excuses_only_the_writes_that_wait_for_regions_meanw
         regions::excuse(&request, 0, &all)
     };
     assert_eq!([across(11, true), across(11, false), across(30, true)], [Some(regions::OTHER_REGION), None, None]);
+}
+
+#[test]
+fn a_write_must_be_refused_once_all_nodes_know_that_it_lacks_primaries() {
+    let scenario = scenario([(5, 14, InjectedFault::Kill { node: node(2) })]);
+    let scenario = Scenario { setup: Duration::ZERO, load: Duration::from_secs(30), ..scenario };
+    let around = Circumstances { scenario: &scenario, timeline: &Timeline::default() };
+    assert_eq!([7, 11, 13].map(|at| around.must_refuse(&write(at), &placement(&[&[1, 2]]))), [false, true, false]);
+    assert!(!around.must_refuse(&write(11), &placement(&[&[1, 2, 3]])));
+}
+
+#[test]
+fn a_forgotten_or_concurrent_write_needs_a_cause() {
+    use super::uncertain_writes::{BUSY_KEY, OLD_RETRY, PLAIN_RIVAL, TWO_COORDINATORS};
+
+    let scenario = scenario([pause(10, 12, 1)]);
+    let around = Circumstances { scenario: &scenario, timeline: &Timeline::default() };
+    let excuse = |request, all: &[Request]| around.excuse_of_uncertain(&request, &placement(&[&[1, 2, 3]]), all);
+    let conditional =
+        |start| Request { access: Access::AtFirstPrimary, failure: Some(Failure::Concurrent), ..write(start) };
+    assert_eq!(excuse(conditional(5), &[conditional(5), read(5), write(1)]), None);
+    assert_eq!(excuse(conditional(5), &[write(5)]), Some(PLAIN_RIVAL));
+    assert_eq!(excuse(conditional(11), &[]), Some(TWO_COORDINATORS));
+
+    let forgotten = |start| Request { failure: Some(Failure::Forgotten), ..write(start) };
+    assert_eq!([5, 11].map(|at| excuse(forgotten(at), &[])), [None, Some(OLD_RETRY)]);
+    let young = || Request { during: 11 * SECOND..=11 * SECOND + 1, ..forgotten(11) };
+    assert_eq!([7, 8].map(|writes| excuse(young(), &vec![write(11); writes])), [None, Some(BUSY_KEY)]);
 }

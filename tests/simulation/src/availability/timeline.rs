@@ -125,13 +125,17 @@ impl Timeline {
             && self.closed.get(&workload::partition_of(key)).is_some_and(|since| since.0 <= at)
     }
 
-    pub(super) fn has_dropped(&self, key: &ObjectKey, by: u64) -> bool {
+    pub fn has_dropped(&self, key: &ObjectKey, by: u64) -> bool {
         self.dropped.get(key).is_some_and(|at| at.0 <= by)
     }
 
     /// How many losses between these hosts can have delayed a request.
     pub(super) fn lost_packets(&self, hosts: &BTreeSet<HostId>, during: &RangeInclusive<u64>) -> usize {
         self.losses(during).filter(|(from, to)| hosts.contains(from) && hosts.contains(to)).count()
+    }
+
+    pub(super) fn has_lost_packet(&self, during: &RangeInclusive<u64>) -> bool {
+        self.losses(during).next().is_some()
     }
 
     pub(super) fn has_lost_wan_packet(&self, during: &RangeInclusive<u64>) -> bool {

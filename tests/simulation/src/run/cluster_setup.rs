@@ -1,15 +1,17 @@
 //! The operator creates the cluster before the load starts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use starling_client::ControlClient;
+use futures::future::try_join_all;
+use starling_client::{ClientError, ControlClient};
 use starling_core::layout::{BucketRules, Layout};
 use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
 use starling_core::quorum::ReplicaCount;
-use starling_proto::control::Init;
+use starling_core::settings::Setting;
+use starling_proto::control::{Init, SettingsChange};
 
 use super::regions::link_all;
 use super::{Simulation, lock};
@@ -25,11 +27,18 @@ impl Simulation {
         let (shared, members, deadline) = (Arc::clone(&self.shared), self.scenario.members, self.scenario.load_start());
         let (process, region) =
             (Process::start("op"), self.scenario.region.clone().filter(|_| !self.scenario.links_late()));
+        let keys = self.scenario.keys_without_paxos().iter().filter(|_| workload::has_sloppy_buckets());
+        let sloppy: BTreeSet<BucketName> = keys.map(|key| key.bucket().clone()).collect();
         process.spawn(async move {
-            let created = match (init_until(network.clone(), members, deadline).await, region) {
-                (Ok(_), Some(region)) => link_all(&network, &region, deadline).await,
-                (created, _) => created.map(drop),
+            let create = async {
+                init_until(network.clone(), members, deadline).await?;
+                try_join_all(sloppy.iter().map(|bucket| make_sloppy_until(&network, bucket, deadline))).await?;
+                match region {
+                    Some(region) => link_all(&network, &region, deadline).await,
+                    None => Ok(()),
+                }
             };
+            let created = create.await;
             lock(&shared).cluster_created = Some(created);
         });
         self.operator = Some(process);
@@ -77,7 +86,7 @@ pub(super) async fn init_until(network: NetworkHandle, members: usize, deadline:
     Err(last)
 }
 
-async fn init(network: &NetworkHandle, members: usize) -> Result<Layout, starling_client::ClientError> {
+async fn init(network: &NetworkHandle, members: usize) -> Result<Layout, ClientError> {
     let control = ControlClient::connect_over(network, &HostId(0).address().to_string()).await?;
     let init = Init {
         members: (1..=members).map(|number| format!("n{number}").parse().expect("a valid name")).collect(),
@@ -87,6 +96,22 @@ async fn init(network: &NetworkHandle, members: usize) -> Result<Layout, starlin
         buckets: buckets(),
     };
     control.init(init, Duration::from_secs(5)).await
+}
+
+async fn make_sloppy_until(network: &NetworkHandle, bucket: &BucketName, deadline: SimTime) -> Result<(), String> {
+    loop {
+        match make_sloppy(network, bucket).await {
+            Err(_) if time::now() < deadline => tokio::time::sleep(Duration::from_millis(100)).await,
+            result => return result.map_err(|error| error.to_string()),
+        }
+    }
+}
+
+async fn make_sloppy(network: &NetworkHandle, bucket: &BucketName) -> Result<(), ClientError> {
+    let control = ControlClient::connect_over(network, &HostId(0).address().to_string()).await?;
+    let changes = [Setting::Pr, Setting::Pw].map(|setting| (setting.name().to_owned(), Some("0".to_owned())));
+    let change = SettingsChange { bucket: bucket.clone(), changes: changes.into() };
+    control.change_settings(change, Duration::from_secs(5)).await.map(drop)
 }
 
 /// The buckets with rules of their own.

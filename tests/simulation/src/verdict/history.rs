@@ -19,7 +19,7 @@ use crate::kernel::time::SimTime;
 use crate::names;
 use crate::run::DiskLoss;
 use crate::witness::QuorumSize;
-use crate::workload::{self, ClientOperation, WriteResult};
+use crate::workload::{self, ClientOperation, RequestMode, WriteResult};
 
 /// Tolerance for rounding: clocks count milliseconds, and an expiry time is rounded twice.
 const ROUNDING: Duration = Duration::from_millis(2);
@@ -60,7 +60,7 @@ impl Evidence<'_> {
         for mut operation in plain.chain(self.outcome.typed_operations.iter().cloned()) {
             // Quorums of different regions do not overlap, so only those of the first region count as strict.
             if self.names.region().is_some_and(|region| region > 0) {
-                make_sloppy(&mut operation.kind);
+                operation.kind.make_sloppy();
             }
             history.record(operation).expect("operations end after they begin");
         }
@@ -117,10 +117,11 @@ impl Evidence<'_> {
 
     fn operation(&self, done: &ClientOperation) -> Operation {
         let session = Session(u32::try_from(self.scenario.client_in_run(done.session) + 1).unwrap_or(u32::MAX));
-        let kind = match &done.kind {
+        let quorum = self.quorum(done);
+        let mut kind = match &done.kind {
             workload::OperationKind::Read { waits_for_repair, found } => OperationKind::Read(Read {
-                quorum: self.quorum(done),
-                waits_for_repair: *waits_for_repair,
+                quorum,
+                waits_for_repair: *waits_for_repair || (quorum.waits_by_default() && done.mode != RequestMode::Scan),
                 outcome: found.as_ref().map_or(ReadOutcome::Failed, |found| {
                     ReadOutcome::Found(Found {
                         values: found.values.iter().map(|value| ValueId::of(value)).collect(),
@@ -130,7 +131,7 @@ impl Evidence<'_> {
                     })
                 }),
             }),
-            workload::OperationKind::Write { request, value, context, result, .. } => {
+            workload::OperationKind::Write { request, value, context, condition, result } => {
                 let context = context.as_ref().map(|context| ContextId::of(context));
                 let last_applied = self.witness.last_applied(&done.key, *request);
                 OperationKind::Write(Write {
@@ -138,15 +139,25 @@ impl Evidence<'_> {
                         Some(value) => Change::Put { value: ValueId::of(value), context },
                         None => Change::Delete { context },
                     },
-                    quorum: self.quorum(done),
+                    quorum,
                     attempts: self.witness.times_applied(&done.key, *request).max(1),
                     settled_by: Some(last_applied.map_or(done.invoked, |last| last.0)),
                     strict_read: None,
+                    is_conditional: condition.is_some(),
+                    applies_once: request.date().is_some() && quorum.has_majority() && self.keeps_receipts(&done.key),
                     outcome: write_outcome(result),
                 })
             }
         };
+        if matches!(done.mode, RequestMode::AcrossRegions { .. }) {
+            kind.make_sloppy();
+        }
         Operation { session, key: done.key.clone(), invoked: done.invoked, ended: done.ended, kind }
+    }
+
+    /// Only a receipt hides a first attempt that arrives after its retry. Tombstone GC or a lost disk can take the receipt.
+    fn keeps_receipts(&self, key: &ObjectKey) -> bool {
+        self.scenario.region.is_none() && !self.witness.timeline.has_dropped(key, self.outcome.ended.0)
     }
 
     fn quorum(&self, done: &ClientOperation) -> RequestedQuorum {
@@ -236,13 +247,6 @@ impl Evidence<'_> {
     }
 }
 
-fn make_sloppy(operation: &mut OperationKind) {
-    match operation {
-        OperationKind::Read(read) => read.quorum.primaries = 0,
-        OperationKind::Write(write) => (write.quorum.primaries, write.strict_read) = (0, None),
-    }
-}
-
 fn write_outcome(outcome: &WriteResult) -> WriteOutcome {
     match outcome {
         WriteResult::Acknowledged { context, siblings, stored_by } => WriteOutcome::Acknowledged(Acknowledgement {
@@ -250,7 +254,7 @@ fn write_outcome(outcome: &WriteResult) -> WriteOutcome {
             siblings: *siblings,
             stored_by: stored_by.clone(),
         }),
-        WriteResult::Unknown => WriteOutcome::Unknown,
+        WriteResult::Unknown | WriteResult::Forgotten | WriteResult::Concurrent => WriteOutcome::Unknown,
         WriteResult::NotApplied
         | WriteResult::TooManySiblings
         | WriteResult::UnlinkedContext

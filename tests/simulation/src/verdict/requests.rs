@@ -4,24 +4,26 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Evidence, Verdict};
-use crate::availability::{self, Access, Circumstances, Placement, Request};
+use crate::availability::{self, Access, Circumstances, Failure, Placement, Request};
 use crate::kernel::network::HostId;
 use crate::kernel::time::SimTime;
 use crate::names::Names;
 use crate::summary::TestCount;
 use crate::transcript::Transcript;
 use crate::witness::{Invariant, Violation};
-use crate::workload::{ClientOperation, RequestMode};
+use crate::workload::{ClientOperation, OperationKind, RequestMode};
 
 /// How much longer than its deadline an operation may take: some ticks of the simulation.
 const DEADLINE_TOLERANCE: Duration = Duration::from_millis(100);
 
 const REJECTION: &str = "rejection of an invalid request";
+const NOTHING_STORED: &str = "no trace of a refused write";
+const EARLY_REFUSAL: &str = "early refusal of a write that lacks primaries";
 const DURING_CHANGE: &str = "success of any request while the ring changes";
 const DURING_FAULT: &str = "success of any request while a host is faulty";
 
 pub fn requirements() -> impl Iterator<Item = &'static str> {
-    Request::REQUIREMENTS.into_iter().chain([REJECTION, DURING_CHANGE, DURING_FAULT])
+    Request::REQUIREMENTS.into_iter().chain([REJECTION, NOTHING_STORED, EARLY_REFUSAL, DURING_CHANGE, DURING_FAULT])
 }
 
 impl Verdict {
@@ -33,7 +35,8 @@ impl Verdict {
                 RequestMode::ForeignContext => self.check_rejection(request),
                 _ => self.check_success(request, &plain, region, regions),
             };
-            for problem in overdue(done).into_iter().chain(problem) {
+            let stored = self.check_not_stored(done, request, region);
+            for problem in overdue(done).into_iter().chain(problem).chain(stored) {
                 self.report_request(request, &problem, transcript);
             }
         }
@@ -50,6 +53,28 @@ impl Verdict {
         let is_accepted = request.failure.is_none();
         *self.tested.entry(REJECTION).or_default() += TestCount { tested: 1, violated: is_accepted.into(), excused: 0 };
         is_accepted.then(|| "succeeded with the context of another key".to_owned())
+    }
+
+    /// Checks that no disk has a write that was refused, or that had to be refused.
+    fn check_not_stored(&mut self, done: &ClientOperation, request: &Request, region: &Evidence<'_>) -> Option<String> {
+        let OperationKind::Write { request: id, result, .. } = &done.kind else { return None };
+        let Evidence { scenario, witness, .. } = region;
+        let stored = witness.last_applied(&done.key, *id);
+        let count = TestCount { tested: 1, violated: stored.is_some().into(), excused: 0 };
+        let until_stored = done.invoked..=stored.map_or(done.ended, |at| at.0.max(done.ended));
+        let placement = witness.placement(&done.key, &until_stored);
+        let around = Circumstances { scenario, timeline: &witness.timeline };
+        if !matches!(done.mode, RequestMode::AcrossRegions { .. })
+            && around.must_refuse(&Request { during: until_stored, ..request.clone() }, &placement)
+        {
+            *self.tested.entry(EARLY_REFUSAL).or_default() += count;
+            return stored.map(|at| format!("was stored at {at} s, although all nodes knew that it lacked primaries"));
+        }
+        if !result.is_refused() {
+            return None;
+        }
+        *self.tested.entry(NOTHING_STORED).or_default() += count;
+        stored.map(|at| format!("was refused ({result}), but was stored at {at} s"))
     }
 
     fn check_success(
@@ -69,6 +94,8 @@ impl Verdict {
             || (request.access == Access::WithIntents && !faulty.is_empty());
         let excuse =
             excuse.or_else(|| availability::excuse_by_budget(request, of_same_kind).filter(|_| has_faulty_primary));
+        let (at_target, target_placement) = &all[request.direct.and_then(HostId::region).unwrap_or(home)];
+        let excuse = excuse.or_else(|| at_target.excuse_of_uncertain(request, target_placement, of_same_kind));
         let is_violated = request.failure.is_some() && excuse.is_none();
         if let Some(excuse) = excuse {
             excuse.count_if(request.failure.is_some());
@@ -78,8 +105,7 @@ impl Verdict {
         for row in rows.into_iter().flatten().chain([request.requirement()]) {
             *self.tested.entry(row).or_default() += count;
         }
-        let (around, placement) = &all[request.direct.and_then(HostId::region).unwrap_or(home)];
-        is_violated.then(|| describe_failure(region.names, request, placement, &around.faulty_hosts(request)))
+        is_violated.then(|| describe_failure(region.names, request, target_placement, &at_target.faulty_hosts(request)))
     }
 
     fn report_request(&mut self, request: &Request, problem: &str, transcript: &Transcript) {
@@ -102,5 +128,10 @@ fn describe_failure(names: &Names, request: &Request, placement: &Placement, fau
     let faulty = if faulty.is_empty() { "none".to_owned() } else { list(&faulty.iter().copied().collect()) };
     let at = request.direct.map(|node| format!(" at {}", names.host(node))).unwrap_or_default();
     let change = if placement.is_changing { " during a ring change" } else { "" };
-    format!("failed{at}{change} without an excuse (primaries: {primaries}; faulty hosts: {faulty})")
+    let error = match request.failure {
+        Some(Failure::Forgotten) => " as forgotten",
+        Some(Failure::Concurrent) => " as concurrent",
+        _ => "",
+    };
+    format!("failed{error}{at}{change} without an excuse (primaries: {primaries}; faulty hosts: {faulty})")
 }

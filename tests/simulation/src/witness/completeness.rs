@@ -1,7 +1,7 @@
 //! Which values a query or a complete range must find (R55, R56).
 //!
-//! Fallbacks count towards a write quorum, so an acknowledged value may be on only one primary, or on none. The rules start
-//! from what the disks held when the page was requested. So they also cover writes with an unknown outcome.
+//! In a sloppy bucket, an acknowledged value may be on only one primary, or on none. The rules start from what the disks held
+//! when the page was requested. So they also cover writes with an unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use super::{Invariant, QuorumSize, Witness};
 use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::time::{self, SimTime};
 use crate::names;
-use crate::workload::MAJORITY;
+use crate::workload::{self, MAJORITY};
 
 const LOST_DISK: Excuse =
     Excuse("missing match: a node has lost its disk during the page", Ceiling { percent: 10, times: 5 });
@@ -44,7 +44,7 @@ pub struct BucketState {
 pub(super) enum Promise {
     /// Those that every majority of the primaries held. Even a page that may be incomplete has these.
     Majority,
-    /// Also the values whose holders, including fallbacks, were enough for the default write quorum.
+    /// In a sloppy bucket, also the values whose holders, including fallbacks, were enough for its write quorum.
     WriteQuorum,
 }
 
@@ -61,6 +61,7 @@ impl Witness {
 
     /// A range delete deletes each key with the context of such a page. So the key's clock must cover each required value.
     pub(super) fn check_complete_range(&mut self, range: &RangeRequest, before: &BucketState, page: &RangePage) {
+        self.check_warning(&range.bucket, page.options.may_be_incomplete == Some(true), range.options.allow_incomplete);
         let Ok((_, span)) = range.range.resolve(&range.bucket) else { return };
         let is_covered = |key: &&ObjectKey| {
             (&span.from..&span.until).contains(&key.key())
@@ -88,6 +89,15 @@ impl Witness {
         }
     }
 
+    /// A page may say that it is incomplete only if its request allows that, or its bucket is sloppy.
+    pub(super) fn check_warning(&mut self, bucket: &BucketName, may_be_incomplete: bool, is_allowed: bool) {
+        self.count_check(Invariant::AllMatchesReturned);
+        if may_be_incomplete && !is_allowed && !workload::has_sloppy_buckets() {
+            let what = format!("a page of {bucket} may be incomplete, and is not refused");
+            self.report_violation(Invariant::AllMatchesReturned, what);
+        }
+    }
+
     /// The values that a plain key has had since the call was sent, each with the reason why a page may miss it.
     pub(super) fn required_values(
         &self,
@@ -111,11 +121,13 @@ impl Witness {
             self.node_indexes.keys().copied().partition(|node| has_value(self.node_indexes[node]));
         let majority = QuorumRequest { key: key.clone(), levels: MAJORITY, since: before.since };
         // The coordinator may use any of these rings.
-        let is_write_quorum = self.ring_log.rings_since(before.since).all(|ring| {
-            let is_known = |node: &NodeId| ring.members().contains_key(node) || ring.handing_off().contains_key(node);
-            let counting = holders.iter().filter(|node| is_known(node) && !ring.is_dead(**node)).count();
-            counting >= QuorumSize::of(Level::Quorum, Level::Default, ring.primaries(key).read().len()).replicas
-        });
+        let is_write_quorum = workload::has_sloppy_buckets()
+            && self.ring_log.rings_since(before.since).all(|ring| {
+                let is_known =
+                    |node: &NodeId| ring.members().contains_key(node) || ring.handing_off().contains_key(node);
+                let counting = holders.iter().filter(|node| is_known(node) && !ring.is_dead(**node)).count();
+                counting >= QuorumSize::of(Level::Quorum, Level::Default, ring.primaries(key).read().len()).replicas
+            });
         !self.is_met(&majority, &lacking, QuorumIn::ReadLayout) || (promise == Promise::WriteQuorum && is_write_quorum)
     }
 

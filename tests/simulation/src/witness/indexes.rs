@@ -146,6 +146,7 @@ impl Witness {
             let key = ObjectKey::new(bucket.clone(), name.clone()).expect("nodes store valid keys");
             self.check_match(&key, *tag, entry, before);
         }
+        self.check_warning(bucket, page.options.may_be_incomplete, query.options.allow_incomplete);
         // A query of one group learns of hints and outages by gossip.
         let is_complete = !page.options.may_be_incomplete && query.index.as_str() != GROUP_INDEX;
         let promise = if is_complete { Promise::WriteQuorum } else { Promise::Majority };

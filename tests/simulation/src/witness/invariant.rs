@@ -38,11 +38,12 @@ pub enum Invariant {
     TablesCurrent,
     DeletionsFinal,
     PointsWhole,
+    RetriesAppliedOnce,
 }
 
 impl Invariant {
     /// The invariants that the witness checks on disks and in messages.
-    pub const CHECKED_BY_WITNESS: [Invariant; 18] = [
+    pub const CHECKED_BY_WITNESS: [Invariant; 19] = [
         Invariant::OneValuePerDot,
         Invariant::NoSiblingLost,
         Invariant::AcknowledgedWritesKept,
@@ -61,6 +62,7 @@ impl Invariant {
         Invariant::PromisesKept,
         Invariant::ChosenStatesKept,
         Invariant::OnlyChosenStatesUsed,
+        Invariant::RetriesAppliedOnce,
     ];
 
     /// The invariants that only runs with regions check.
@@ -113,6 +115,7 @@ impl Invariant {
             Invariant::TablesCurrent => 28,
             Invariant::DeletionsFinal => 29,
             Invariant::PointsWhole => 30,
+            Invariant::RetriesAppliedOnce => 31,
         }
     }
 
@@ -152,6 +155,7 @@ impl Invariant {
                 "no transaction commits on a deleted table, and no old write reaches its successor"
             }
             Invariant::PointsWhole => "a whole restore point has each transaction completely or not at all",
+            Invariant::RetriesAppliedOnce => "a retry is not applied once a majority has had an earlier attempt",
             Invariant::Liveness => "every operation ends in time, and succeeds or is refused as it should",
         }
     }

@@ -54,6 +54,7 @@ pub enum PendingCall {
         bucket: BucketName,
         reads: Vec<PendingRead>,
         has_tombstones: bool,
+        allows_incomplete: bool,
     },
     /// A page of a range or a query, with values and clocks.
     Range {
@@ -159,7 +160,8 @@ impl Witness {
             DataServiceRequest::Scan { request } if request.contents.values && request.contents.clocks => {
                 let (bucket, has_tombstones) = (request.bucket.clone(), request.contents.tombstones);
                 let reads = self.pending_scan(request);
-                self.pending_calls.insert(call, PendingCall::Scan { bucket, reads, has_tombstones });
+                let allows_incomplete = request.options.allow_incomplete;
+                self.pending_calls.insert(call, PendingCall::Scan { bucket, reads, has_tombstones, allows_incomplete });
             }
             DataServiceRequest::Range { request } if request.bucket.properties().uses_paxos() => {}
             DataServiceRequest::Range { request }
@@ -197,9 +199,15 @@ impl Witness {
                 self.check_read(&read, reply);
                 if waits_for_repair {
                     self.check_repair(&read.quorum, reply, read.sent);
+                } else if self.is_monotonic(&read.quorum) {
+                    self.check_repair(&QuorumRequest { levels: MAJORITY, ..read.quorum }, reply, read.sent);
                 }
             }
-            (Some(PendingCall::Scan { bucket, reads, has_tombstones }), DataServiceResponse::Scan(Ok(page))) => {
+            (
+                Some(PendingCall::Scan { bucket, reads, has_tombstones, allows_incomplete }),
+                DataServiceResponse::Scan(Ok(page)),
+            ) => {
+                self.check_warning(&bucket, page.options.may_be_incomplete, allows_incomplete);
                 self.check_fresh_page(&reads, page, has_tombstones);
                 self.check_page_entries(&bucket, &page.entries, link);
             }
@@ -236,6 +244,7 @@ impl Witness {
             ValueKind::Siblings | ValueKind::LastWriteWins | ValueKind::Typed(_) => Supersedes::CoordinatorState,
             ValueKind::Strict => return,
         };
+        self.attempt_sent(to, put);
         if is_blind_delete {
             self.ledger().note_blind_delete(&put.key);
         }
@@ -334,6 +343,14 @@ impl Witness {
         }
     }
 
+    /// Whether a get must never go back in time, so that a majority has to hold its result.
+    fn is_monotonic(&self, QuorumRequest { key, levels, since }: &QuorumRequest) -> bool {
+        self.ring_log.rings_since(*since).all(|ring| {
+            let copies = ring.primaries(key).read().len();
+            QuorumSize::of(levels.replicas, levels.primaries, copies).has_majority_of(copies)
+        })
+    }
+
     /// Checks a read that waited for its repair: it may return only what a quorum has stored. Disks that were lost
     /// after the read was `sent` still count towards that quorum, and so do copies that were handed off since then.
     fn check_repair(&mut self, quorum: &QuorumRequest, reply: &GetReply, sent: SimTime) {
@@ -353,7 +370,7 @@ impl Witness {
         let handed_off = self.primaries(key).iter().all(|primary| holders.contains(primary));
         if !self.is_met(quorum, &self.nodes(&holders), QuorumIn::AllWrittenLayouts) && !handed_off {
             let what = format!(
-                "{}: a read with {} waited for its repair and returned {}, but only {} nodes hold this",
+                "{}: a read had to wait until {} held its result {}, but only {} nodes hold it",
                 names::key(key),
                 quorum.describe('r'),
                 self.names.clock(&reply.clock),

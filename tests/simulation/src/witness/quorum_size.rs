@@ -3,6 +3,8 @@
 
 use starling_core::quorum::Level;
 
+use crate::workload;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QuorumSize {
     /// Distinct nodes, including fallbacks.
@@ -21,7 +23,18 @@ impl QuorumSize {
             Level::All => copies,
             Level::Default => default,
         };
-        QuorumSize { replicas: number(all, copies / 2 + 1), primaries: number(primaries, 0) }
+        let replicas = number(all, copies / 2 + 1);
+        let by_default = if workload::has_sloppy_buckets() { 0 } else { replicas };
+        QuorumSize { replicas, primaries: number(primaries, by_default) }
+    }
+
+    /// Whether fallbacks count.
+    pub fn is_sloppy(self) -> bool {
+        self.primaries < self.replicas
+    }
+
+    pub fn has_majority_of(self, copies: usize) -> bool {
+        self.primaries > copies / 2
     }
 
     pub fn is_met(self, replicas: usize, primaries: usize) -> bool {

@@ -28,6 +28,7 @@ impl Witness {
         for sibling in &new_siblings {
             self.check_history_is_open(key, &sibling.dot);
             self.check_typed_write(host, key, sibling, after.object.clock());
+            self.check_retry(host, key, sibling);
             if !self.ledger().add(key, sibling, after.object.clock()) {
                 let what = format!("{}: no client has requested {}", names::key(key), self.names.dot(&sibling.dot));
                 self.report_violation(Invariant::ClocksWithinHistory, what);

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use starling_client::Many;
-use starling_core::ids::RequestId;
 use starling_proto::bulk::{Bulk, Results};
 use starling_proto::data::{DataServiceClient, GetReply, GetRequest, RequestError, WithOptions};
 
@@ -101,13 +100,14 @@ impl WorkloadClient {
         let draw = |parameters: &Parameters| {
             let value = (!deletes).then(|| Bytes::from(parameters.label.clone()));
             let context = self.known_context(&parameters.key).filter(|_| rng.random_bool(0.8));
-            WriteRequest::new(RequestId(rng.random()), parameters, value, context)
+            WriteRequest::draw(parameters, value, context, rng)
         };
-        let writes: Vec<WriteRequest> = batch.iter().map(draw).collect();
-        let mut results = self.attempt_many(batch, &writes, direct).await;
+        let mut writes: Vec<WriteRequest> = batch.iter().map(draw).collect();
+        let mut results = self.attempt_many(batch, &mut writes, direct).await;
         let mut attempts = 1;
         if results.iter().any(|result| matches!(result, WriteResult::Unknown)) && rng.random_bool(0.5) {
-            let latest = self.attempt_many(batch, &writes, None).await;
+            writes.iter_mut().zip(&results).for_each(|(write, result)| write.note_result(result));
+            let latest = self.attempt_many(batch, &mut writes, None).await;
             results = results.into_iter().zip(latest).map(|(earlier, latest)| combine(earlier, latest)).collect();
             attempts += 1;
         }
@@ -121,29 +121,30 @@ impl WorkloadClient {
     async fn attempt_many(
         &self,
         batch: &[Parameters],
-        writes: &[WriteRequest],
+        writes: &mut [WriteRequest],
         direct: Option<HostId>,
     ) -> Vec<WriteResult> {
-        let pairs = || batch.iter().zip(writes.iter().cloned());
+        let deletes = writes.iter().all(WriteRequest::is_delete);
+        let pairs = batch.iter().zip(writes.iter_mut());
         let results: Vec<WriteResult> = match direct {
             Some(node) => {
                 let puts =
-                    Bulk::from(pairs().map(|(parameters, write)| write.into_request(parameters)).collect::<Vec<_>>());
+                    Bulk::from(pairs.map(|(parameters, write)| write.next_attempt(parameters)).collect::<Vec<_>>());
                 let call = |service: DataServiceClient, context| async move { service.put_many(context, puts).await };
                 let replies = reply_of_each(call_directly(&self.network, node, call).await, batch.len());
                 replies.into_iter().map(result_of_reply).collect()
             }
-            None if writes.iter().all(WriteRequest::is_delete) => {
-                let deletes: Vec<_> = pairs().map(|(parameters, write)| self.delete(parameters, write)).collect();
+            None if deletes => {
+                let deletes: Vec<_> = pairs.map(|(parameters, write)| self.delete(parameters, write)).collect();
                 Many::from(deletes).await.into_iter().map(result_of).collect()
             }
             None => {
-                let puts: Vec<_> = pairs().map(|(parameters, write)| self.put(parameters, write)).collect();
+                let puts: Vec<_> = pairs.map(|(parameters, write)| self.put(parameters, write)).collect();
                 Many::from(puts).await.into_iter().map(result_of).collect()
             }
         };
         assert_eq!(results.len(), writes.len(), "each write has a result");
-        for ((parameters, write), result) in pairs().zip(&results) {
+        for ((parameters, write), result) in batch.iter().zip(&*writes).zip(&results) {
             self.note(format!("bulk {} → {result}", write.describe(parameters)));
         }
         results

@@ -54,7 +54,8 @@ pub enum RequestMode {
     AcrossRegions { last_node: HostId, last_failure: Option<Failure>, waits: bool },
 }
 
-/// A majority of the primaries.
+pub const DEFAULTS: Levels = Levels { replicas: Level::Default, primaries: Level::Default };
+/// A majority of the primaries, even in a sloppy bucket.
 pub const MAJORITY: Levels = Levels { replicas: Level::Quorum, primaries: Level::Quorum };
 
 /// The quorum that the client asked for.
@@ -100,6 +101,10 @@ pub enum WriteResult {
     },
     /// The write may have been applied, or may still be.
     Unknown,
+    /// The retry is refused, because the key cannot tell whether an earlier attempt was applied (R66).
+    Forgotten,
+    /// The conditional write is stored, but has met a rival (R65).
+    Concurrent,
     ConditionNotMet,
     TooManySiblings,
     /// The context is from a region that is not linked.
@@ -109,11 +114,25 @@ pub enum WriteResult {
     NotApplied,
 }
 
+impl WriteResult {
+    /// Whether the write is not acknowledged, but may have been applied.
+    pub fn is_uncertain(&self) -> bool {
+        matches!(self, WriteResult::Unknown | WriteResult::Forgotten | WriteResult::Concurrent)
+    }
+
+    /// Whether the client was told that nothing was stored.
+    pub fn is_refused(&self) -> bool {
+        !self.is_uncertain() && !matches!(self, WriteResult::Acknowledged { .. })
+    }
+}
+
 impl fmt::Display for WriteResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             WriteResult::Acknowledged { siblings, .. } => write!(f, "acknowledged, {siblings} live"),
             WriteResult::Unknown => f.write_str("unknown"),
+            WriteResult::Forgotten => f.write_str("request forgotten"),
+            WriteResult::Concurrent => f.write_str("concurrent write"),
             WriteResult::ConditionNotMet => f.write_str("condition not met"),
             WriteResult::TooManySiblings => f.write_str("too many siblings"),
             WriteResult::UnlinkedContext => f.write_str("context of another cluster"),

@@ -27,6 +27,9 @@ impl WorkloadClient {
         if rng.random_bool(0.4) {
             reader = reader.complete();
         }
+        if rng.random_bool(0.2) {
+            reader = reader.allow_incomplete();
+        }
         while !reader.has_ended() && time::now() < self.scenario.load_end() {
             self.read_range_page(&mut reader, levels).await;
         }

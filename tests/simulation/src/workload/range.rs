@@ -67,6 +67,10 @@ impl RangeReader {
         RangeReader { range: self.range.complete(), timeout: LONG_TIMEOUT, ..self }
     }
 
+    pub fn allow_incomplete(self) -> RangeReader {
+        RangeReader { range: self.range.allow_incomplete(), ..self }
+    }
+
     pub fn has_ended(&self) -> bool {
         self.rest.is_empty()
     }

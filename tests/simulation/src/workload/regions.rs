@@ -6,23 +6,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
-use starling_core::ids::RequestId;
-use starling_core::quorum::Level;
-use starling_proto::data::DataServiceClient;
 use tokio::task::JoinHandle;
 
-use super::direct::{DIRECT_TIMEOUT, call_directly};
-use super::write::{WriteRequest, combine, result_of_reply};
-use super::{Levels, Parameters, RequestMode, WorkloadClient, WriteResult};
+use super::direct::DIRECT_TIMEOUT;
+use super::write::{WriteRequest, combine};
+use super::{DEFAULTS, Parameters, RequestMode, WorkloadClient, WriteResult};
 use crate::availability::Failure;
 use crate::kernel::network::HostId;
 use crate::kernel::rng::{SimRng, rng_for};
 use crate::kernel::time::{self, SimTime};
 use crate::names;
 use crate::scenario::ShortLife;
-
-/// The checker compares strict quorums within one region, so a write that may go to any region asks for no primaries.
-const SLOPPY: Levels = Levels { replicas: Level::Quorum, primaries: Level::Default };
 
 impl WorkloadClient {
     /// Sends a write to another region, sends it to two regions, or lets it wait for other regions. The client keeps the
@@ -31,9 +25,9 @@ impl WorkloadClient {
         let scenario = Arc::clone(&self.scenario);
         let Some(region) = &scenario.region else { return };
         let drawn = self.draw_parameters(&number.to_string(), rng);
-        let parameters = Parameters { levels: SLOPPY, is_conditional: false, ..drawn };
+        let parameters = Parameters { levels: DEFAULTS, is_conditional: false, ..drawn };
         let value = rng.random_bool(0.8).then(|| Bytes::from(parameters.label.clone()));
-        let write = WriteRequest::new(RequestId(rng.random()), &parameters, value, self.known_context(&parameters.key));
+        let mut write = WriteRequest::draw(&parameters, value, self.known_context(&parameters.key), rng);
         let own = HostId(rng.random_range(0..scenario.members));
         let foreign = *region.foreign_members().choose(rng).expect("not empty");
         let awaited = u8::try_from(rng.random_range(2..=region.nodes.len())).ok();
@@ -51,6 +45,7 @@ impl WorkloadClient {
             let latest = self.send_to_region(node, &parameters, &write, regions).await;
             last_failure = Failure::of_write(&latest);
             result = combine(result, latest);
+            write.note_result(&result);
         }
         let mode = RequestMode::AcrossRegions { last_node, last_failure, waits: regions.is_some() };
         if let WriteResult::Acknowledged { context: Some(context), .. } = &result {
@@ -67,10 +62,9 @@ impl WorkloadClient {
         write: &WriteRequest,
         regions: Option<u8>,
     ) -> WriteResult {
-        let mut put = write.clone().into_request(parameters);
+        let mut put = write.next_attempt(parameters);
         put.options.regions = regions;
-        let call = |service: DataServiceClient, context| async move { service.put(context, put).await };
-        let result = result_of_reply(call_directly(&self.network, node, call).await);
+        let result = self.send_directly(node, put).await;
         let node = names::host(node, self.scenario.nodes, self.scenario.clients);
         self.note(format!("{} at {node}, regions={} → {result}", write.describe(parameters), regions.unwrap_or(1)));
         result
@@ -86,7 +80,7 @@ impl WorkloadClient {
         let label = key.key().escape_ascii().to_string();
         let mut rng = rng_for(self.scenario.seed, &format!("life of {label}"));
         let (value, timeout) = (Bytes::from(label.clone()), Duration::from_secs(2));
-        let parameters = Parameters { key, levels: SLOPPY, timeout, ttl: None, is_conditional: false, label };
+        let parameters = Parameters { key, levels: DEFAULTS, timeout, ttl: None, is_conditional: false, label };
         sleep_until(written).await;
         self.write(&parameters, Some(value), None, &mut rng).await;
         sleep_until(deleted).await;

@@ -1,0 +1,71 @@
+//! Checks that no node applies a retry once it has to know of an earlier attempt (R66).
+//!
+//! Attempts that run at the same time may each get a dot, and a receipt then hides all but one. An attempt is *late* if a
+//! majority of the primaries held an earlier attempt when it was sent, or if tombstone GC had removed that attempt.
+
+use starling_core::ids::RequestId;
+use starling_core::name::ObjectKey;
+use starling_core::object::Sibling;
+use starling_proto::data::PutRequest;
+
+use super::{Invariant, QuorumSize, Witness};
+use crate::excuse::{Ceiling, Excuse};
+use crate::kernel::network::HostId;
+use crate::names;
+
+const LOST_ATTEMPT: Excuse =
+    Excuse("repeated write: a disk was lost or rolled back since its first attempt", Ceiling { percent: 5, times: 3 });
+const SLOW_CLOCK: Excuse =
+    Excuse("repeated write: GC has removed its first attempt, and a clock is wrong", Ceiling { percent: 5, times: 3 });
+
+impl Witness {
+    /// Records an attempt that a client or a forwarding node has sent.
+    pub(super) fn attempt_sent(&mut self, to: HostId, put: &PutRequest) {
+        let is_judged = put.is_marked()
+            && put.request_id.date().is_some()
+            && !QuorumSize::of(put.w, put.pw, self.primaries(&put.key).len()).is_sloppy();
+        let is_late = is_judged && (self.has_removed(&put.key, put.request_id) || self.is_on_majority(put));
+        if is_late {
+            self.count_check(Invariant::RetriesAppliedOnce);
+        }
+        *self.has_only_late_attempts.entry((to, put.request_id)).or_insert(true) &= is_late;
+    }
+
+    /// Checks a sibling that `host` has minted.
+    pub(super) fn check_retry(&mut self, host: HostId, key: &ObjectKey, minted: &Sibling) {
+        if self.has_only_late_attempts.get(&(host, minted.request)) != Some(&true) {
+            return;
+        }
+        let has_lost_disk = self.last_disk_loss.is_some_and(|at| Some(at.wall()) >= minted.request.date());
+        let has_wrong_clock = !self.clock_errors.max_skew.is_zero() && self.has_removed(key, minted.request);
+        if LOST_ATTEMPT.count_if(has_lost_disk) || SLOW_CLOCK.count_if(has_wrong_clock) {
+            return;
+        }
+        let label = self.ledger().label(minted.request);
+        let dot = self.names.dot(&minted.dot);
+        let what =
+            format!("{}: {dot} repeats {label}, which a majority had before the retry was sent", names::key(key));
+        self.report_violation(Invariant::RetriesAppliedOnce, what);
+    }
+
+    fn has_removed(&self, key: &ObjectKey, request: RequestId) -> bool {
+        let dots = self.ledger().dots_of(key, request).unwrap_or_default();
+        self.removed_here.get(key).is_some_and(|removed| dots.iter().any(|dot| removed.covers(dot)))
+    }
+
+    /// Whether a majority has an attempt in every layout that a coordinator may use.
+    fn is_on_majority(&self, put: &PutRequest) -> bool {
+        let dots = self.ledger().dots_of(&put.key, put.request_id).unwrap_or_default();
+        let has_attempt = |index: &usize| {
+            let record = self.disks[*index].record(&put.key).filter(|_| self.is_readable(*index));
+            record.is_some_and(|record| dots.iter().any(|dot| record.object.clock().covers(dot)))
+        };
+        let mut rings = self.ring_log.rings_since(self.ring_log.lowest_epoch());
+        !dots.is_empty()
+            && rings.all(|ring| {
+                let primaries = ring.primaries(&put.key);
+                let mut layouts = primaries.written().iter();
+                layouts.all(|layout| self.indexes(layout).into_iter().filter(has_attempt).count() > layout.len() / 2)
+            })
+    }
+}
