@@ -11,14 +11,15 @@ use crate::findings::NOTICED;
 use crate::probe::{Answer, is_denial};
 use crate::units::plural;
 
-/// Whether default writes succeed. A write needs a quorum of nodes that its coordinator reaches. Fallbacks replace missing
-/// primaries, so any members will do.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Whether default writes succeed. A write needs a majority of its key's primaries.
+#[derive(Debug, Clone, PartialEq)]
 pub enum Writes {
     Succeed,
     /// These coordinators reach too few nodes.
     FailThrough(Vec<String>),
-    /// No coordinator reaches more than `available` nodes that take writes.
+    /// For this share of the keys, too few primaries take writes. Sloppy writes succeed.
+    FailFor(f64),
+    /// No coordinator reaches more than `available` nodes that take writes, so sloppy writes fail too.
     Fail {
         needed: usize,
         available: usize,
@@ -42,6 +43,11 @@ impl Writes {
         if most < needed {
             return Writes::Fail { needed, available: most };
         }
+        let with_room = serving.iter().filter(|node| !node.conditions().is_disk_full).map(|node| node.node);
+        let unwritable = share_without_majority(layout, &with_room.chain(denying.iter().copied()).collect());
+        if unwritable > 0.0 {
+            return Writes::FailFor(unwritable);
+        }
         let cut_off = serving.iter().filter(|coordinator| available_to(coordinator) < needed);
         let cut_off: Vec<String> = cut_off.map(|coordinator| coordinator.name.to_string()).collect();
         if cut_off.is_empty() { Writes::Succeed } else { Writes::FailThrough(cut_off) }
@@ -54,6 +60,11 @@ impl Writes {
             Writes::FailThrough(nodes) => {
                 Some(format!("writes fail through {}: too few other nodes can be reached from there", nodes.join(", ")))
             }
+            Writes::FailFor(share) => Some(format!(
+                "writes fail for {:.0}% of the keys, because too few of their primaries can take them. `--sloppy` lets \
+                 fallbacks take them",
+                (share * 100.0).max(1.0)
+            )),
             Writes::Fail { needed, available } => Some(format!(
                 "writes fail: each needs {} by default, and {available} can take it",
                 plural(*needed, "node")
@@ -65,7 +76,10 @@ impl Writes {
 /// The share of all keys for which default reads fail, because no majority of their primaries serves.
 pub fn unreadable(layout: &Layout, answers: &[(PeerView, Answer)]) -> f64 {
     let serving = serving_members(layout, answers).into_iter().map(|status| status.node);
-    let serving: BTreeSet<NodeId> = serving.chain(denying_members(layout, answers)).collect();
+    share_without_majority(layout, &serving.chain(denying_members(layout, answers)).collect())
+}
+
+fn share_without_majority(layout: &Layout, serving: &BTreeSet<NodeId>) -> f64 {
     let fails = |partition: &Partition| {
         let primaries = layout.primaries(*partition, layout.replicas());
         primaries.filter(|primary| serving.contains(primary)).count() < majority(layout)
@@ -118,6 +132,7 @@ fn may_reach(status: &NodeStatus, other: &NodeId) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::doctor::examples::layout_of;
     use crate::examples::{layout, peer, status};
     use crate::probe::NodeStats;
 
@@ -128,6 +143,10 @@ mod tests {
         (peer(number, true), Ok(NodeStats { status, metrics: Err(String::new()) }))
     }
 
+    fn three_members() -> Layout {
+        layout_of(&layout().members()[..3], [].into())
+    }
+
     fn full(number: u64, connected: &[u64]) -> (PeerView, Answer) {
         let (peer, answer) = serving(number, connected);
         let mut stats = answer.unwrap();
@@ -136,30 +155,33 @@ mod tests {
     }
 
     #[test]
-    fn writes_need_a_quorum_of_any_members() {
+    fn writes_need_a_majority_of_the_primaries() {
         let writes = |answers: &[(PeerView, Answer)]| Writes::new(&layout(), answers);
         assert_eq!(writes(&[]), Writes::Fail { needed: 2, available: 0 });
         assert_eq!(writes(&[serving(1, &[])]), Writes::Fail { needed: 2, available: 1 });
         assert_eq!(writes(&[serving(1, &[]), serving(9, &[1])]), Writes::Fail { needed: 2, available: 1 }, "no member");
         let pair = [serving(1, &[4]), serving(4, &[1])];
-        assert_eq!(writes(&pair), Writes::Succeed);
-        assert!(unreadable(&layout(), &pair) > 0.0);
+        assert_eq!(writes(&pair), Writes::FailFor(1.0), "both are in one zone");
+        let three = |n3| [serving(1, &[3, 4]), n3, serving(4, &[1, 3])];
+        assert_eq!(writes(&three(serving(3, &[1, 4]))), Writes::Succeed);
+        assert_eq!(writes(&three(full(3, &[1, 4]))), Writes::FailFor(1.0));
         assert_eq!(writes(&[serving(1, &[4]), full(4, &[1])]), Writes::Fail { needed: 2, available: 1 });
     }
 
     #[test]
     fn a_node_that_refuses_the_handshake_counts_only_if_a_peer_is_connected_to_it() {
         let expired = "no secure connection to n2: the node's certificate has expired";
-        let writes = |of_n1| Writes::new(&layout(), &[serving(1, of_n1), (peer(2, true), Err(expired.to_owned()))]);
+        let writes =
+            |of_n1| Writes::new(&three_members(), &[serving(1, of_n1), (peer(2, true), Err(expired.to_owned()))]);
         assert_eq!(writes(&[2]), Writes::Succeed);
         assert_eq!(writes(&[]), Writes::Fail { needed: 2, available: 1 });
         let n1_is_cut_off = [serving(1, &[]), (peer(2, true), Err(expired.to_owned())), serving(3, &[2])];
-        assert_eq!(Writes::new(&layout(), &n1_is_cut_off), Writes::FailThrough(vec!["n1".to_owned()]));
+        assert_eq!(Writes::new(&three_members(), &n1_is_cut_off), Writes::FailThrough(vec!["n1".to_owned()]));
     }
 
     #[test]
     fn nodes_that_do_not_reach_each_other_are_no_quorum() {
-        let writes = |answers: &[(PeerView, Answer)]| Writes::new(&layout(), answers);
+        let writes = |answers: &[(PeerView, Answer)]| Writes::new(&three_members(), answers);
         assert_eq!(writes(&[serving(1, &[]), serving(2, &[])]), Writes::Fail { needed: 2, available: 1 });
         let one_cut_off = [serving(1, &[2]), serving(2, &[1]), serving(3, &[])];
         assert_eq!(writes(&one_cut_off), Writes::FailThrough(vec!["n3".to_owned()]));

@@ -26,6 +26,7 @@ pub mod locate;
 pub mod names;
 pub mod network;
 pub mod node_info;
+pub mod primaries;
 pub mod probe;
 pub mod regions;
 pub mod repairs;

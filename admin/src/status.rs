@@ -389,13 +389,8 @@ impl StatusReport {
 
     fn failing_reads(&self) -> Option<String> {
         let part = self.unreadable.filter(|part| *part > 0.0)?;
-        let (except, writes) = match self.writes.as_ref()? {
-            Writes::Succeed => (", except those written during the outage", ", writes succeed"),
-            Writes::FailThrough(_) => (", except those written during the outage", ""),
-            Writes::Fail { .. } => ("", ""),
-        };
         Some(format!(
-            "reads fail for {:.0}% of the keys until more nodes are up{except}; listings fail too{writes}. `--r one` reads \
+            "reads fail for {:.0}% of the keys until more nodes are up; listings fail too. `--r one` reads \
              what one replica has, which may be old",
             (part * 100.0).max(1.0)
         ))

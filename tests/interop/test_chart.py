@@ -84,6 +84,17 @@ def test_the_chart_passes_the_linter_and_every_pod_is_hardened(values):
 
 
 @needs_helm
+def test_the_disruption_budget_lets_one_node_go_and_counts_only_ready_nodes():
+    objects = render(OPTIONS)
+    nodes = nodes_of(objects)
+    assert objects["PodDisruptionBudget", "shop-starling"]["spec"] == {
+        "maxUnavailable": 1,
+        "selector": nodes["selector"],
+    }
+    assert nodes["template"]["spec"]["containers"][0]["readinessProbe"]["httpGet"]["path"] == "/readyz"
+
+
+@needs_helm
 @pytest.mark.parametrize("tls", SECURE[:2])
 def test_the_pods_mount_only_what_the_release_makes_and_never_the_key_of_a_ca(tls):
     objects = render(f"{OPTIONS},{tls}")

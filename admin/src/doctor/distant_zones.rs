@@ -1,8 +1,6 @@
 //! The check `zones` in a cluster that is stretched over regions: the round trips, and the cost of losing each zone.
 
-mod voters;
-
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use starling_core::distance::rounded;
@@ -10,12 +8,13 @@ use starling_core::ids::NodeId;
 use starling_core::layout::Layout;
 use starling_core::name::{BucketName, Zone};
 
-use self::voters::Voters;
 use crate::doctor::Problem;
 use crate::doctor::probe::NodeProbe;
+use crate::doctor::voters::Voters;
+use crate::doctor::zones::zones_of;
 use crate::units::{percent, plural};
 
-const STRICT_DATA: &str = "strict keys, transactions and tables";
+const MAJORITY_DATA: &str = "strict keys, transactions, tables and keys with default quorums";
 
 /// Empty if all zones are in one region.
 pub fn distant_zones(probes: &[NodeProbe], layout: &Layout) -> Vec<Problem> {
@@ -31,13 +30,17 @@ pub fn distant_zones(probes: &[NodeProbe], layout: &Layout) -> Vec<Problem> {
     let voters = Voters::now(probes, layout);
     let buckets = layout.buckets().keys().filter_map(|bucket| fragile_bucket(bucket, &voters, layout));
     let buckets: Vec<Problem> = buckets.collect();
+    // The check `quorums` reports an outage that stops keys.
+    if voters.share_without_majority(layout.replicas()).is_some() {
+        return [distances].into_iter().chain(buckets).collect();
+    }
     let mut losses = losses(probes, &voters, layout);
     if losses.is_empty() {
         let exception = if buckets.is_empty() { "" } else { "apart from the buckets named above, " };
-        let finding = format!("{exception}any one zone can be lost: {STRICT_DATA} lose nothing, and stay available");
+        let finding = format!("{exception}any one zone can be lost: {MAJORITY_DATA} lose nothing, and stay available");
         losses.push(Problem::remark(finding, "take only one zone down at a time"));
     }
-    [distances, plain_writes(layout)].into_iter().chain(buckets).chain(losses).collect()
+    [distances].into_iter().chain(buckets).chain(losses).collect()
 }
 
 /// The lowest round trip between the members of each two zones.
@@ -56,22 +59,12 @@ fn round_trips<'a>(probes: &[NodeProbe], layout: &'a Layout) -> BTreeMap<(&'a Zo
     lowest
 }
 
-/// Says which plain writes one zone can acknowledge alone. A zone with two members has a primary and a fallback.
-fn plain_writes(layout: &Layout) -> Problem {
-    let has_fallback = zones(layout).len() < layout.members().len();
-    let level = if has_fallback { "without `pw=quorum`" } else { "with `w=one`" };
-    Problem::remark(
-        format!("a plain write {level} can be acknowledged within one zone, and lost with that zone"),
-        "for plain writes that must survive the loss of a zone, run `starling bucket set BUCKET --pw quorum`",
-    )
-}
-
 /// None unless the bucket's own number of replicas keeps it from surviving the loss of a zone.
 fn fragile_bucket(bucket: &BucketName, voters: &Voters, layout: &Layout) -> Option<Problem> {
     let usual = layout.replicas().at_most(layout.members().len());
     let replicas = Some(layout.replicas_of(bucket)).filter(|replicas| *replicas != usual)?;
     let loss = |zone| Some((zone, Voters::all(layout).without(zone).share_without_majority(replicas)?));
-    let (zone, share) = zones(layout).into_iter().filter_map(loss).max_by(|one, other| one.1.total_cmp(&other.1))?;
+    let (zone, share) = zones_of(layout).into_iter().filter_map(loss).max_by(|one, other| one.1.total_cmp(&other.1))?;
     let cost = match voters.share_without_majority(replicas) {
         Some(share) => format!("up to {} of its keys have no majority now", percent(share)),
         None => format!("{} of its keys would have no majority without zone {zone}", percent(share)),
@@ -90,11 +83,8 @@ fn losses(probes: &[NodeProbe], voters: &Voters, layout: &Layout) -> Vec<Problem
             "run `starling doctor` from another zone too, and repair the members or links that both runs report",
         )
     });
-    if voters.share_without_majority(layout.replicas()).is_some() {
-        return Vec::from_iter(stopped_now);
-    }
     let of_zone = |zone| outage_of(zone, probes, voters, layout).or_else(|| loss_of(zone, probes, voters, layout));
-    stopped_now.into_iter().chain(zones(layout).into_iter().filter_map(of_zone)).collect()
+    stopped_now.into_iter().chain(zones_of(layout).into_iter().filter_map(of_zone)).collect()
 }
 
 /// None unless the whole zone is down or cut off, and the other zones have a majority without it.
@@ -110,7 +100,7 @@ fn outage_of(zone: &Zone, probes: &[NodeProbe], voters: &Voters, layout: &Layout
     } else {
         return None;
     };
-    let finding = format!("zone {zone} is {state}, and {STRICT_DATA} are still available in the other zones");
+    let finding = format!("zone {zone} is {state}, and {MAJORITY_DATA} are still available in the other zones");
     Some(Problem::remark(finding, advice))
 }
 
@@ -134,30 +124,20 @@ fn loss_of(zone: &Zone, probes: &[NodeProbe], voters: &Voters, layout: &Layout) 
     })
 }
 
-fn zones(layout: &Layout) -> BTreeSet<&Zone> {
-    layout.members().iter().map(|member| &member.zone).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use starling_core::layout::{BucketRules, FirstLayout, Member};
-    use starling_core::name::BucketName;
+    use starling_core::layout::BucketRules;
     use starling_proto::control::PeerProbe;
 
     use super::*;
     use crate::doctor::Examination;
-    use crate::doctor::examples::{diagnose, examination, examine, probe};
+    use crate::doctor::examples::{diagnose, examination, examine, layout_of, probe};
     use crate::examples::{layout, metrics};
 
     fn stretched(round_trip_ms: u64) -> Vec<NodeProbe> {
         let mut probes: Vec<NodeProbe> = (1..=5).map(|number| probe(number, metrics())).collect();
         probes[0].round_trips = [2, 3].map(|node| (NodeId(node), Duration::from_millis(round_trip_ms))).into();
         probes
-    }
-
-    fn layout_of(members: &[Member], buckets: BTreeMap<BucketName, BucketRules>) -> Layout {
-        let (cluster, partitions, replicas) = (layout().cluster(), layout().partitions(), layout().replicas());
-        Layout::first(FirstLayout { cluster, partitions, replicas, members: members.to_vec(), buckets }).unwrap()
     }
 
     fn missed(node: u64) -> PeerProbe {
@@ -173,6 +153,7 @@ mod tests {
         assert!(!examine(&stretched(2)).text().contains("round trips"));
         let text = examine(&stretched(80)).text();
         assert!(text.contains("are z1 to z2 80 ms, z1 to z3 80 ms\n") && text.contains("any one zone can"), "{text}");
+        assert!(!text.contains("pw"), "{text}");
     }
 
     #[test]
@@ -216,7 +197,7 @@ mod tests {
             probes[down].answer = Err("connection refused".to_owned());
         }
         let text = examine(&probes).text();
-        assert!(text.contains("n1, n3, n4 are unreachable, full or rebuilding, so 100.0% of strict"), "{text}");
+        assert!(text.contains("n1, n3, n4 are unreachable, full or rebuilding, so default requests"), "{text}");
         assert!(!text.contains("would stop") && !text.contains("still available"), "{text}");
     }
 
@@ -251,13 +232,6 @@ mod tests {
         let text = text_with(&layout_of(&members, BTreeMap::new()), &probes[..3]);
         assert!(text.contains("zone z2 is cut off") && !text.contains("zone z1 is cut off"), "{text}");
         assert!(text.contains("the loss of zone z1 would stop 100"), "{text}");
-    }
-
-    #[test]
-    fn a_zone_with_one_member_acknowledges_only_writes_at_w_one() {
-        assert!(examine(&stretched(80)).text().contains("a plain write without `pw=quorum`"));
-        let text = text_with(&layout_of(&layout().members()[..3], BTreeMap::new()), &stretched(80)[..3]);
-        assert!(text.contains("a plain write with `w=one`"), "{text}");
     }
 
     #[test]

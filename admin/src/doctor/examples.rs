@@ -1,9 +1,11 @@
 //! Probes of an imagined cluster, for the tests of the checks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use starling_core::ids::NodeId;
-use starling_core::layout::LayoutVersion;
+use starling_core::layout::{BucketRules, FirstLayout, Layout, LayoutVersion, Member};
+use starling_core::name::BucketName;
 use starling_core::settings::Settings;
 use starling_core::wall::WallTime;
 use starling_proto::control::{NodeMetrics, PeerProbe};
@@ -49,6 +51,11 @@ fn backed_up() -> Settings {
     let mut settings = Settings::default();
     settings.apply(&"carts".parse().unwrap(), &changes, NOW, starling_core::ids::DirectoryId(1)).unwrap();
     settings
+}
+
+pub fn layout_of(members: &[Member], buckets: BTreeMap<BucketName, BucketRules>) -> Layout {
+    let (cluster, partitions, replicas) = (layout().cluster(), layout().partitions(), layout().replicas());
+    Layout::first(FirstLayout { cluster, partitions, replicas, members: members.to_vec(), buckets }).unwrap()
 }
 
 pub fn removal_of(dead: &[u64]) -> ComingLayout {

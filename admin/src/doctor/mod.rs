@@ -13,6 +13,7 @@ mod indexes;
 mod network;
 mod nodes;
 mod probe;
+mod quorums;
 mod regions;
 mod reported;
 mod requests;
@@ -21,6 +22,7 @@ mod siblings;
 mod state;
 mod tables;
 mod transactions;
+mod voters;
 mod zones;
 
 use std::collections::BTreeMap;
@@ -57,7 +59,8 @@ pub struct DoctorReport {
 pub struct Finding {
     /// `nodes`, `state`, `network`, `requests`, `siblings`, `gossip`, `clocks`, `disks`, `background`, `limits`, `restart`,
     /// `versions`, `zones`, `backups` or `security`. A cluster with links also has `regions`, `indexes` appears during a build,
-    /// `tables` appears if their catalog has no majority, and `transactions` appears if many transactions conflict.
+    /// `quorums` appears if keys have no majority or a bucket's quorum is fragile or weak, `tables` appears if their catalog
+    /// has no majority, and `transactions` appears if many transactions conflict.
     pub check: &'static str,
     pub verdict: Verdict,
     /// What was found, for people. A key is named only to a user with the permission `list` on its bucket.
@@ -168,6 +171,10 @@ impl Problem {
     fn remark(finding: String, advice: impl Into<String>) -> Problem {
         Problem { verdict: Verdict::Ok, finding, advice: advice.into() }
     }
+
+    fn of(self, check: &'static str) -> Finding {
+        Finding { check, verdict: self.verdict, finding: self.finding, advice: Some(self.advice) }
+    }
 }
 
 /// Runs the checks. Each check has a name, a list of problems, and a finding to show if that list is empty.
@@ -204,15 +211,15 @@ fn diagnose(examination: &Examination, viewer: Viewer<'_>) -> Vec<Finding> {
     let found = checks.into_iter().flat_map(|(check, problems, fine)| findings(check, problems, fine));
     let remarks = indexes::running_builds(probes).into_iter().chain(transactions::frequent_conflicts(probes));
     let outage = tables::unavailable_catalog(probes, layout, names);
-    found.chain(outage).chain(remarks).chain(regions::link_findings(probes, layout, *now)).collect()
+    let quorums = quorums::quorum_problems(probes, layout, settings).into_iter().map(|problem| problem.of("quorums"));
+    found.chain(quorums).chain(outage).chain(remarks).chain(regions::link_findings(probes, layout, *now)).collect()
 }
 
 fn findings(check: &'static str, problems: Vec<Problem>, fine: String) -> Vec<Finding> {
     if problems.is_empty() {
         return vec![Finding { check, verdict: Verdict::Ok, finding: fine, advice: None }];
     }
-    let finding = |Problem { verdict, finding, advice }| Finding { check, verdict, finding, advice: Some(advice) };
-    problems.into_iter().map(finding).collect()
+    problems.into_iter().map(|problem| problem.of(check)).collect()
 }
 
 #[cfg(test)]

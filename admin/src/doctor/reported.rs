@@ -7,7 +7,8 @@ use crate::doctor::probe::NodeProbe;
 use crate::findings::NOTICED;
 
 /// The check `state` also finds these problems, and has better advice because it knows the other nodes.
-const FOUND_IN_STATUS: [&str; 6] = ["no_cluster", "left", "excluded", "drained", "stopping", "store_failed"];
+const FOUND_IN_STATUS: [&str; 7] =
+    ["no_cluster", "left", "excluded", "rebuilding", "drained", "stopping", "store_failed"];
 
 /// The problems of a node, each with the name of its check.
 pub fn reported_problems(probe: &NodeProbe) -> Vec<(&str, Problem)> {

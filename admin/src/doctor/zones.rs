@@ -1,18 +1,38 @@
 //! The check `zones`: whether the replicas are spread over the zones in which the nodes really run.
 
+use std::collections::BTreeSet;
+
 use starling_core::layout::Layout;
+use starling_core::name::Zone;
 
 use crate::doctor::Problem;
 use crate::doctor::distant_zones::distant_zones;
 use crate::doctor::probe::NodeProbe;
 use crate::findings::misplaced;
 use crate::names::natural;
+use crate::primaries::majority_zones;
 
 pub fn zones(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
     let Some(layout) = layout else { return Vec::new() };
     let misplaced = probes.iter().filter_map(|probe| misplaced(&probe.peer, layout));
     let misplaced = misplaced.map(|(finding, advice)| Problem::warning(finding, advice));
-    misplaced.chain(single_zone(layout)).chain(distant_zones(probes, layout)).collect()
+    let distant = distant_zones(probes, layout);
+    // The findings about distant zones include the cost of losing each zone.
+    let losses = if distant.is_empty() { too_few_zones(layout) } else { distant };
+    misplaced.chain(single_zone(layout)).chain(losses).collect()
+}
+
+pub fn zones_of(layout: &Layout) -> BTreeSet<&Zone> {
+    layout.members().iter().map(|member| &member.zone).collect()
+}
+
+/// Empty for a single zone, which has a finding of its own.
+fn too_few_zones(layout: &Layout) -> Vec<Problem> {
+    if zones_of(layout).len() == 1 {
+        return Vec::new();
+    }
+    let advice = "spread the members over at least three zones, and never restart a whole zone until then";
+    majority_zones(layout).into_iter().map(|finding| Problem::warning(finding, advice)).collect()
 }
 
 /// If all members are in one zone, the failure of that zone loses every replica.
@@ -31,7 +51,35 @@ fn single_zone(layout: &Layout) -> Option<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use crate::doctor::examples::{examine, healthy};
+    use std::collections::BTreeMap;
+
+    use crate::doctor::examples::{diagnose, examination, examine, healthy, layout_of};
+    use crate::doctor::{DoctorReport, Examination};
+    use crate::examples::layout;
+
+    fn in_zones(zones: [&str; 3]) -> DoctorReport {
+        let mut members = layout().members()[..3].to_vec();
+        let mut probes = healthy();
+        for (index, zone) in zones.into_iter().enumerate() {
+            members[index].zone = zone.parse().unwrap();
+            probes[index].peer.zone = zone.parse().unwrap();
+        }
+        diagnose(Examination { layout: Some(layout_of(&members, BTreeMap::new())), ..examination(&probes) })
+    }
+
+    #[test]
+    fn of_two_zones_the_one_with_a_majority_is_named_without_any_round_trip() {
+        let report = in_zones(["a", "b", "a"]);
+        let text = report.text();
+        assert!(text.contains("warning: zones: zone a holds a majority of the primaries of 100.0% of the"), "{text}");
+        assert!(report.healthy && !text.contains("zone b"), "{text}");
+    }
+
+    #[test]
+    fn a_cluster_without_zones_gets_one_warning_and_is_healthy() {
+        let report = in_zones(["default"; 3]);
+        assert!(report.healthy && report.text().matches("warning:").count() == 1, "{}", report.text());
+    }
 
     #[test]
     fn no_advice_undoes_the_spread_over_zones() {

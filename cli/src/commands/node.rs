@@ -8,10 +8,12 @@ use clap::{Args, Subcommand};
 use starling_admin::hints::HintsReport;
 use starling_admin::network;
 use starling_admin::node_info::InfoReport;
+use starling_admin::primaries::awaited_before_stop;
 use starling_admin::probe::{STATUS_LIMIT, ask_status};
 use starling_admin::units::plural;
 use starling_client::ring_change::COMMIT_TIMEOUT;
 use starling_client::{ClientError, ControlClient, Error, ErrorKind};
+use starling_core::ids::NodeId;
 use starling_core::token::Partition;
 use starling_proto::control::{NodeStanding, NodeStatus, PeerView, VerifiedIndexes, VerifiedPage, call};
 use starling_proto::deadline_in;
@@ -62,7 +64,8 @@ enum NodeCommand {
     /// Prepare a node for a stop: it finishes its requests, coordinates no new ones, and delivers its hints
     #[command(after_help = "Examples:\n  starling node drain n2\n  starling node drain n2 --undo\n\n\
                             The node still serves as a replica. Hints for nodes that are down stay on its disk. A restart \
-                            ends the drain. Exit code 1 if the node is not safe to stop in time.")]
+                            ends the drain. A stop is not safe while it would leave keys without a majority, because other \
+                            members are down, drained, full or rebuilding. Exit code 1 if the node is not safe to stop in time.")]
     Drain(DrainArgs),
     /// Register a node's new data directory in place of the member's lost one now, or give a member its old directory
     /// back
@@ -143,14 +146,24 @@ async fn drain(args: &DrainArgs, global: &Global) -> Result<DrainReport, Failure
             .hint("`starling doctor` says what to correct")
     })?;
     let deadline = deadline_in(args.timeout);
+    let id = control.status(STATUS_LIMIT).await.map_err(failed)?.node;
     loop {
         let drain = control.drain(!args.undo, STATUS_LIMIT).await.map_err(failed)?;
-        let report = DrainReport::new(&node.name, drain, &session.names());
+        // The members are asked after the drain has begun, so of two concurrent drains at least one sees the other.
+        let awaited = if args.undo { BTreeSet::new() } else { awaited_members(id, &session).await };
+        let report = DrainReport::new(&node.name, drain, &awaited, &session.names());
         if args.undo || report.safe_to_stop || Instant::now() >= deadline {
             return Ok(report);
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+async fn awaited_members(node: NodeId, session: &AdminSession) -> BTreeSet<NodeId> {
+    let Some(layout) = &session.view.layout else { return BTreeSet::new() };
+    let (answers, _) = session.ask_each(session.members(), ask_status).await;
+    let statuses: Vec<NodeStatus> = answers.into_iter().map(|(_, status)| status).collect();
+    awaited_before_stop(node, layout, &statuses)
 }
 
 async fn replace_disk(node: &str, global: &Global) -> Result<ReplaceDiskReport, Failure> {

@@ -129,14 +129,14 @@ n2: could not be reached
     }
 
     #[test]
-    fn writes_succeed_while_a_quorum_of_nodes_serves() {
+    fn only_sloppy_writes_succeed_without_a_majority_of_the_primaries() {
         let just_started = |number| {
             let status = NodeStatus { uptime: Duration::from_secs(1), ..status(number, NodeStanding::Serving) };
             (peer(number, true), Ok(NodeStats { status, metrics: Err(String::new()) }))
         };
         let text = seen(Some(layout()), &[just_started(1), just_started(4)]).text();
-        let expected = "except those written during the outage; listings fail too, writes succeed. `--r one`";
-        assert!(text.contains(expected) && !text.contains("writes fail"), "{text}");
+        let expected = "writes fail for 100% of the keys, because too few of their primaries can take them. `--sloppy`";
+        assert!(text.contains(expected), "{text}");
     }
 
     #[test]

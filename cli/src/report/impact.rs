@@ -6,6 +6,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::names::natural;
+use starling_admin::primaries::majority_zones;
 use starling_admin::probe::PeerMoves;
 use starling_admin::ring::share_of;
 use starling_admin::small_zones::{SmallZone, small_zones};
@@ -242,6 +243,10 @@ fn warnings(plan: &Plan, facts: &Facts, members: &[MemberImpact]) -> Vec<String>
         ));
     }
     warnings.extend(crowded_zones(after));
+    // A cluster that stays in one zone has no zone to spare, and its operator knows that.
+    if has_several_zones(&plan.before) || has_several_zones(after) {
+        warnings.extend(majority_zones(after));
+    }
     for member in members.iter().filter(|member| member.gains > 0) {
         if let (Some(bytes), Some(free)) = (member.bytes, facts.free.get(&member.id))
             && bytes > *free
@@ -282,6 +287,10 @@ fn losses(plan: &Plan) -> Vec<String> {
 pub fn lost_partitions(layout: &Layout, dead: &BTreeSet<NodeId>, replicas: ReplicaCount) -> u32 {
     let is_lost = |partition: &Partition| layout.primaries(*partition, replicas).all(|node| dead.contains(&node));
     layout.partitions().all().filter(is_lost).count() as u32
+}
+
+fn has_several_zones(layout: &Layout) -> bool {
+    layout.members().array_windows().any(|[one, next]| one.zone != next.zone)
 }
 
 /// Warns if two replicas of a partition share a zone, unless the whole cluster is in one zone.

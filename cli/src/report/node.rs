@@ -1,5 +1,6 @@
 //! Single nodes: their information, hints, and readiness to stop.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use schemars::JsonSchema;
@@ -8,6 +9,7 @@ use starling_admin::hints::HintsReport;
 use starling_admin::names::{Names, natural};
 use starling_admin::node_info::{InfoReport, NodeInfo};
 use starling_admin::units::{age, count, plural, size};
+use starling_core::ids::NodeId;
 use starling_proto::conditions::SecurityConditions;
 use starling_proto::control::{DrainStatus, UndeliveredHints};
 
@@ -19,13 +21,15 @@ pub struct DrainReport {
     node: String,
     /// The node coordinates no new requests; `false` with `--undo`.
     drained: bool,
-    /// No request is under way, and the node holds no hints for nodes that are alive. Otherwise the exit code is 1,
-    /// except with `--undo`.
+    /// No request is under way, the node holds no hints for nodes that are alive, and `waits_for` is empty. Otherwise the
+    /// exit code is 1, except with `--undo`.
     pub safe_to_stop: bool,
     /// The requests that it still coordinates.
     under_way: u64,
     /// The hints on its disk, by target.
     keeps: Vec<KeptHints>,
+    /// The members that are down, drained, full or rebuilding, and without which a stop would leave keys without a majority.
+    waits_for: Vec<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -50,12 +54,15 @@ pub struct ReplaceDiskReport {
 }
 
 impl DrainReport {
-    pub fn new(node: &str, DrainStatus { drained, under_way, hints }: DrainStatus, names: &Names) -> DrainReport {
-        let safe_to_stop = drained && under_way == 0 && hints.iter().all(|held| !held.alive);
+    pub fn new(node: &str, drain: DrainStatus, awaited: &BTreeSet<NodeId>, names: &Names) -> DrainReport {
+        let DrainStatus { drained, under_way, hints } = drain;
+        let safe_to_stop = drained && under_way == 0 && hints.iter().all(|held| !held.alive) && awaited.is_empty();
+        let mut waits_for: Vec<String> = awaited.iter().map(|member| names.node(*member)).collect();
+        waits_for.sort_by_key(|name| natural(name));
         let kept = |UndeliveredHints { target, count, alive }| KeptHints { target: names.node(target), count, alive };
         let mut keeps: Vec<KeptHints> = hints.into_iter().map(kept).collect();
         keeps.sort_by_key(|kept| natural(&kept.target));
-        DrainReport { node: node.to_owned(), drained, safe_to_stop, under_way, keeps }
+        DrainReport { node: node.to_owned(), drained, safe_to_stop, under_way, keeps, waits_for }
     }
 }
 
@@ -131,6 +138,12 @@ impl Report for DrainReport {
             let what = if *alive { "being delivered" } else { "which is down: they stay on the disk until it is back" };
             page.prose(format!("{} for {target}, {what}", plural(*count, "hint")));
         }
+        if !self.waits_for.is_empty() {
+            let members = self.waits_for.join(", ");
+            page.prose(format!(
+                "a stop would leave keys without a majority; down, drained, full or rebuilding: {members}"
+            ));
+        }
         page.line(match self.safe_to_stop {
             true => page.paint("it is safe to stop", Tone::Good),
             false => page.paint("it is not safe to stop yet; run the same command again to wait longer", Tone::Warn),
@@ -154,7 +167,6 @@ pub mod tests {
     use starling_admin::SilentNode;
     use starling_admin::declaration::{Surveyed as _, Viewer};
     use starling_admin::survey::Replies;
-    use starling_core::ids::NodeId;
     use starling_proto::conditions::Protection;
     use starling_proto::control::{NodeStanding, NodeStatus};
 
@@ -200,7 +212,7 @@ pub mod tests {
     }
 
     fn drain(drain: DrainStatus) -> DrainReport {
-        DrainReport::new("n2", drain, &names())
+        DrainReport::new("n2", drain, &BTreeSet::new(), &names())
     }
 
     #[test]

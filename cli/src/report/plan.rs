@@ -232,6 +232,14 @@ next: `starling cluster commit` applies the plan, `starling cluster unstage` dis
     }
 
     #[test]
+    fn a_plan_that_leaves_fewer_than_three_zones_names_the_zone_with_a_majority() {
+        let after = next_layout(|members| members[2].zone = members[0].zone.clone());
+        let changes = vec![Change::Weigh { name: "n3".parse().unwrap(), weight: 1 }];
+        let text = planned(changes, after, 9, &[1, 2, 3, 4, 5].map(|number| moves(number, true))).text();
+        assert!(text.contains("warning: zone z1 holds a majority of the primaries of "), "{text}");
+    }
+
+    #[test]
     fn removing_a_node_that_has_left_warns_as_well() {
         let changes = vec![Change::Remove("n9".parse().unwrap())];
         let text = planned(changes, next_layout(|_| {}), 9, &[1, 2, 3, 4, 5].map(|number| moves(number, false))).text();

@@ -8,6 +8,7 @@ use starling_core::name::Zone;
 use starling_core::quorum::ReplicaCount;
 
 use crate::doctor::probe::NodeProbe;
+use crate::doctor::zones::zones_of;
 use crate::names::natural;
 use crate::units::percent;
 
@@ -29,7 +30,7 @@ impl<'a> Voters<'a> {
     }
 
     pub fn now(probes: &[NodeProbe], layout: &'a Layout) -> Voters<'a> {
-        let is_able = |node: &NodeId| probes.iter().any(|probe| probe.peer.node == *node && can_vote(probe));
+        let is_able = |node: &NodeId| probes.iter().find(|probe| probe.peer.node == *node).is_none_or(can_vote);
         let (able, unable) = layout.members().iter().map(|member| member.node).partition(is_able);
         let cuts = probes.iter().flat_map(|probe| {
             let missed = probe.reached.iter().flatten().filter(|peer| peer.outcome.is_err());
@@ -59,7 +60,7 @@ impl<'a> Voters<'a> {
     /// What stops with only these voters. None if nothing stops.
     pub fn what_stops(&self) -> Option<String> {
         if let Some(share) = self.share_without_majority(self.layout.replicas()) {
-            return Some(format!("{} of strict keys", percent(share)));
+            return Some(format!("{} of strict keys and of keys with default quorums", percent(share)));
         }
         let mut checked = BTreeSet::from([self.layout.replicas().get()]);
         for bucket in self.layout.buckets().keys() {
@@ -101,7 +102,7 @@ impl<'a> Voters<'a> {
 
     fn is_fragile(&self, replicas: ReplicaCount) -> bool {
         let without = |zone| Voters::all(self.layout).without(zone);
-        super::zones(self.layout).into_iter().any(|zone| without(zone).share_without_majority(replicas).is_some())
+        zones_of(self.layout).into_iter().any(|zone| without(zone).share_without_majority(replicas).is_some())
     }
 
     /// Whether some voter among `nodes` reaches a majority of `nodes`, counting itself.
