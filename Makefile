@@ -120,10 +120,12 @@ unit: setup-test ## Unit, property, conformance, CLI and process tests
 	@sed -n 's/.*skipped: /some tests: /p' target/nextest/default/junit.xml | sort -u | xargs -r -d '\n' scripts/skipped
 
 old-upgrades: setup-test test-binaries ## Tests with the binaries of earlier releases: clients work, peers are refused, directories open
-	for release in 5c3b54d c5a66c9 c6244a5b; do \
+	for release in 5c3b54d c5a66c9; do \
 		older=$$(scripts/older $$release) && STARLING_OLDER_NODE=$$older cargo nextest run $(WORKSPACE) --run-ignored all \
 			-E "package(starling-tests) & test(/$$release|older_release/)" || exit; \
 	done
+	older=$$(scripts/older c6244a5b) && STARLING_OLDER_NODE=$$older cargo nextest run $(WORKSPACE) --run-ignored all \
+		-E "package(starling-tests) & test(/c6244a5b|an_older_release/)"
 
 process: setup-test test-binaries ## The process tests alone
 	cargo nextest run $(WORKSPACE) -E 'package(starling-tests)'

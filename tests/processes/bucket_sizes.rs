@@ -90,7 +90,8 @@ async fn an_expired_strict_key_does_not_count() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgraded_primary_counts_the_partitions_of_older_primaries() {
+#[ignore = "needs `make old-upgrades`"]
+async fn an_upgraded_primary_counts_the_partitions_of_primaries_of_c6244a5b() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::start_build(3, previous_release).await;
     fill(&cluster.patient_client().await.bucket("carts").unwrap(), 0..300).await;

@@ -1,7 +1,7 @@
 //! Upgrades from the releases, and rolling restarts. The README.txt of each fixture says how it was made.
 //!
 //! `make test` builds only the latest release. `make old-upgrades` builds each earlier release, and runs the tests that have
-//! its commit or `older_release` in their name.
+//! its commit or `older_release` in their name. Tests with `much_older_release` need a release that is refused as a peer.
 
 mod c5a66c9;
 mod c6244a5b;
@@ -11,7 +11,9 @@ mod old_backup;
 #[expect(dead_code, reason = "the tests call `run`, not `main`")]
 mod program_of_5c3b54d;
 mod protocol_1;
+mod restarts;
 mod too_old;
+mod v0_1_5;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -224,9 +226,7 @@ async fn during_a_rolling_restart_one_retry_is_enough() {
             while !stop.load(Ordering::Relaxed) {
                 let (key, request) = (format!("{number}/{round}"), RequestId((number * 1_000_000 + round) as u128));
                 let put = put_request("carts", &key, &key, request);
-                let get = GetRequest { r: level("quorum"), ..GetRequest::new(put.key.clone()) };
-                // Without `pw`, one primary and a fallback can acknowledge the write, and the read may ask the other two.
-                let put = PutRequest { w: level("quorum"), pw: level("quorum"), ..put };
+                let get = GetRequest::new(put.key.clone());
                 let nodes = [number + round, number + round + 1].map(|turn| addresses[turn % addresses.len()].as_str());
                 with_one_retry(nodes, |node| put_at(node, put.clone())).await;
                 let got = with_one_retry(nodes, |node| get_at(node, get.clone())).await;

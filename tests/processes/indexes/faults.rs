@@ -154,7 +154,8 @@ async fn a_query_of_one_group_needs_only_its_replicas_and_finds_keys_that_only_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_copies_indexed_strict_keys_from_members_of_the_previous_release() {
+#[ignore = "needs `make old-upgrades`"]
+async fn a_node_copies_indexed_strict_keys_from_members_of_c6244a5b() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::builder(4).members(3).partitions(8).program(previous_release).start().await;
     cluster.set_build(None);

@@ -37,7 +37,8 @@ async fn check_renewed(cluster: &Cluster, keys: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_entries_of_the_previous_release_are_renewed_after_a_kill_and_after_a_downgrade() {
+#[ignore = "needs `make old-upgrades`"]
+async fn the_entries_of_c6244a5b_are_renewed_after_a_kill_and_after_a_downgrade() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::start_build(1, previous_release.clone()).await;
     let (client, keys) = (cluster.patient_client().await, short_or_soak(1_500, 150_000));

@@ -116,7 +116,8 @@ async fn removing_one_of_two_dead_members_keeps_the_warning_until_the_other_is_b
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delete_through_a_node_of_the_last_release_says_that_it_may_be_incomplete() {
+#[ignore = "needs `make old-upgrades`"]
+async fn a_delete_through_a_node_of_c6244a5b_says_that_it_may_be_incomplete() {
     let Some(older) = previous_release() else { return };
     let cluster = Cluster::start_build(1, older).await;
     let client = cluster.patient_client().await;

@@ -7,7 +7,8 @@ use super::until_doctor_says;
 
 /// Only n1 is upgraded, so it has to fetch each new ring from a distant peer that lacks the call `layout_log`.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_follows_a_ring_change_of_distant_nodes_of_the_previous_release() {
+#[ignore = "needs `make old-upgrades`"]
+async fn a_node_follows_a_ring_change_of_distant_nodes_of_c6244a5b() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::builder(3).program(previous_release).start().await;
     cluster.set_flags(&["--chaos", "--chaos-round-trip", "80ms"]);

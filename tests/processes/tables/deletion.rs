@@ -120,7 +120,8 @@ async fn the_calls_in_a_paused_node_reach_neither_a_deleted_table_nor_its_succes
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_of_the_previous_release_allow_a_downgrade_until_the_setting_is_removed() {
+#[ignore = "needs `make old-upgrades`"]
+async fn tables_of_c6244a5b_allow_a_downgrade_until_the_setting_is_removed() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::start_build(3, previous_release.clone()).await;
     let client = cluster.patient_client().await;
@@ -150,7 +151,8 @@ async fn tables_of_the_previous_release_allow_a_downgrade_until_the_setting_is_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_of_the_previous_release_cannot_join_a_cluster_with_fenced_tables() {
+#[ignore = "needs `make old-upgrades`"]
+async fn a_node_of_c6244a5b_cannot_join_a_cluster_with_fenced_tables() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::start_with_spares(1, 2).await;
     create_table(&cluster.patient_client().await, "orders", &[("id", "S")]).await;

@@ -8,7 +8,8 @@ use serde_json::Value;
 const RELEASED: &str = concat!(
     include_str!("../../../../tests/fixtures/5c3b54d/reports.tsv"),
     include_str!("../../../../tests/fixtures/c5a66c9/reports.tsv"),
-    include_str!("../../../../tests/fixtures/c6244a5b/reports.tsv")
+    include_str!("../../../../tests/fixtures/c6244a5b/reports.tsv"),
+    include_str!("../../../../tests/fixtures/97ec63a4/reports.tsv")
 );
 
 #[test]

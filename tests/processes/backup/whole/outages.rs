@@ -45,7 +45,8 @@ async fn a_cluster_with_full_disks_gets_a_whole_point() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_warns_until_all_members_have_cuts() {
+#[ignore = "needs `make old-upgrades`"]
+async fn a_backup_warns_until_the_upgrade_from_c6244a5b_has_ended() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::start_build(2, previous_release).await;
     let starling = Starling::of_node(&cluster, 1);

@@ -5,7 +5,7 @@
 mod program;
 mod rolling;
 mod signature;
-mod stored;
+pub mod stored;
 
 use starling_tests::Cluster;
 

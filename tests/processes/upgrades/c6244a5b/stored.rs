@@ -137,13 +137,13 @@ fn check_cursors(cli: &Cli) {
     assert_eq!(cli.text(&range), "ann/2\nann/3\nann/4\n");
     let query = format!("query orders by-total --type ordered --keys --cursor={}", read("query-cursor.txt"));
     assert_eq!(cli.text(&query), "ann/3\nann/1\nann/4\n");
-    assert_eq!(changed_keys(cli, "orders --type ordered", "feed-cursor.txt"), ["ann/4"]);
-    assert_eq!(changed_keys(cli, "users --type tables", "table-cursor.txt"), ["bob/"]);
+    assert_eq!(changed_keys(cli, "orders --type ordered", &read("feed-cursor.txt")), ["ann/4"]);
+    assert_eq!(changed_keys(cli, "users --type tables", &read("table-cursor.txt")), ["bob/"]);
 }
 
 /// Fails at a reset, because an upgrade must not cost a scan.
-fn changed_keys(cli: &Cli, bucket: &str, cursor_file: &str) -> Vec<String> {
-    let lines = cli.text(&format!("watch {bucket} --from={} --until-caught-up -o json", read(cursor_file)));
+pub fn changed_keys(cli: &Cli, bucket: &str, cursor: &str) -> Vec<String> {
+    let lines = cli.text(&format!("watch {bucket} --from={cursor} --until-caught-up -o json"));
     let events = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     events.filter(|event| event["type"] != "cursor").map(|event| text(&event["key"]["utf8"]).to_owned()).collect()
 }
