@@ -17,11 +17,11 @@ sessions.ensure_overwriting(ttl=timedelta(minutes=30))
 
 
 class StarlingSessions(SessionInterface):
-    """With `pr` and `pw`, a request sees the previous request's session even while a node is down."""
+    """With the default quorums, a request sees the previous request's session even while a node is down."""
 
     def open_session(self, app: Flask, request: Request) -> SessionMixin:
         key = request.cookies.get("session", "")
-        stored = sessions.get(key, pr="quorum").text if re.fullmatch("[0-9a-f]{32}", key) else None
+        stored = sessions.get(key).text if re.fullmatch("[0-9a-f]{32}", key) else None
         # Never adopt an unknown key, because someone else may have chosen it.
         request.environ["session.key"] = key if stored else secrets.token_hex(16)
         return SecureCookieSession(session_json_serializer.loads(stored or "{}"))
@@ -32,10 +32,10 @@ class StarlingSessions(SessionInterface):
             return
         key = request.environ["session.key"]
         if session:
-            sessions.put(key, session_json_serializer.dumps(dict(session)), pw="quorum")
+            sessions.put(key, session_json_serializer.dumps(dict(session)))
             response.set_cookie("session", key, httponly=True, samesite="Lax", secure=request.is_secure)
         else:
-            sessions.delete(key, pw="quorum")
+            sessions.delete(key)
             response.delete_cookie("session")
 
 

@@ -41,7 +41,7 @@ def store(_broker: mqtt.Client, _data: object, message: mqtt.MQTTMessage) -> Non
         return
     while True:
         try:
-            readings.put(key, value, pw="quorum")
+            readings.put(key, value)
             return
         except StarlingError as error:
             app.logger.warning("retrying in a second: %s", error)

@@ -57,6 +57,10 @@ fn usage_errors_exit_with_2_and_suggest() {
         &["put", "b", "k", "v", "--file", "f"],
         &["put", "b", "k", "v", "--context", "!"],
         &["put", "b", "k", "v", "--resolve", "--context", "AQ"],
+        &["put", "b", "k", "v", "--sloppy", "--pw", "1"],
+        &["range", "b", "g", "--allow-incomplete"],
+        &["bucket", "set", "b", "--sloppy", "on", "--pr", "1"],
+        &["bucket", "set", "b", "--sloppy", "on", "--replicas", "2"],
         &["cluster", "init", "--partitions", "100"],
         &["get", "b", "k", "--node", "nowhere"],
         &["get", "b", "k", "--config", "/nowhere/config.toml"],
@@ -176,6 +180,10 @@ fn what_does_not_apply_to_a_bucket_type_is_refused_before_a_request() {
         ("get b k --type locks --wait-repair", "--wait-repair does not apply"),
         ("get b k --type locks --explain", "--explain does not apply"),
         ("delete b k --type locks --pw 1", "--pw does not apply"),
+        ("put b k v --type strict --sloppy", "--sloppy does not apply"),
+        ("get b k --type strict --sloppy", "--sloppy does not apply"),
+        ("delete-range b g --type ordered-strict --sloppy", "--sloppy does not apply"),
+        ("export b f --type tables --allow-incomplete", "--allow-incomplete does not apply"),
         ("delete b k --type strict --context=", "the context is empty"),
         ("put b g/k v --type ordered-strict --w all", "--w does not apply to --type ordered-strict"),
         ("range b g --type ordered-strict --r one", "--r does not apply"),
@@ -332,6 +340,21 @@ fn an_import_checks_its_file_before_it_connects() {
     assert_eq!(output.status.code(), Some(1));
     let text = stderr(&output);
     assert!(text.contains("no field `key`") && text.contains("there are id") && !text.contains("hunter2"), "{text}");
+}
+
+#[test]
+fn an_export_that_may_be_incomplete_is_imported_only_with_permission() {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    let header = starling_import::export::Header::new("c1".to_owned(), &"b".parse().unwrap(), bytes::Bytes::new());
+    writeln!(file, "{}", serde_json::to_string(&starling_import::export::Line::Export(header)).unwrap()).unwrap();
+    writeln!(file, r#"{{"end":{{"keys":0,"values":0,"may_be_incomplete":true}}}}"#).unwrap();
+    let address = silent_address();
+    let import = ["--node", &address, "import", "b", file.path().to_str().unwrap()];
+    let refused = run(&import);
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(stderr(&refused).contains("--allow-incomplete"), "{}", stderr(&refused));
+    let allowed = starling(&import).args(["--allow-incomplete", "--dry-run"]).output().unwrap();
+    assert!(allowed.status.success() && stderr(&allowed).contains("may be incomplete"), "{}", stderr(&allowed));
 }
 
 #[test]

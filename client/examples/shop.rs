@@ -4,7 +4,7 @@
 //!
 //! For a secure cluster, set `STARLING_CERTS_DIR` to the folder with the certificate of `root`.
 //!
-//! The cart is a map, and accepts every change. Changes from two devices merge: nothing is lost, and removed items
+//! The cart is a map, and its changes never conflict. Changes from two devices merge: nothing is lost, and removed items
 //! stay removed. The stock is a strict key, so no unit is sold twice, even during a failure.
 //! `docs/guide/tutorial.md` explains both.
 

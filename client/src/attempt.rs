@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling_core::report::{Outcome, Refusal, ReplicaReport, Role};
+use starling_core::report::{Failure, Outcome, Refusal, ReplicaReport, Role};
 use starling_proto::data::{CONCURRENT_WRITE, Effect, OtherError, RequestError, TOO_FEW_PRIMARIES, UPGRADE_NEEDED};
 use starling_proto::feed::NO_MAJORITY;
 use starling_proto::index::INDEX_BUILDING;
@@ -84,7 +84,13 @@ impl AttemptError {
 
     /// Whether the attempt put load on a node, so that its retry is charged to the retry budget. A retry after an ended
     /// login is free: the login ends for all requests on the connection at once, and none of them has reached a replica.
+    ///
+    /// A missed quorum counts only if a replica may be overloaded. A node that is cut off fails all its requests at once,
+    /// and each of them gets only one retry.
     pub fn is_costly(&self) -> bool {
+        if let AttemptError::MissedQuorum { error, .. } = self {
+            return has_struggling_replica(error);
+        }
         !matches!(
             self,
             AttemptError::Unreachable(_)
@@ -94,6 +100,14 @@ impl AttemptError {
                 | AttemptError::LoginEnded(_)
         )
     }
+}
+
+fn has_struggling_replica(missed: &ClientError) -> bool {
+    let (ClientError::ReadQuorumNotMet { replicas, .. } | ClientError::WriteQuorumNotMet { replicas, .. }) = missed
+    else {
+        return false;
+    };
+    replicas.iter().any(|report| matches!(report.outcome, Outcome::Failed(Failure::NoAnswer | Failure::Refused(_))))
 }
 
 /// Classifies the error that a node returned. The second value says how long to avoid the node: `None` if it is healthy and

@@ -25,7 +25,7 @@ async fn listing_of(
     is_wanted: fn(&BucketType) -> bool,
 ) -> Result<(BTreeSet<BucketName>, Option<Setback>), Error> {
     let list = |bucket_type: BucketType| async move {
-        match client.bucket_listing(bucket_type).await {
+        match client.bucket_listing(bucket_type).allow_incomplete().await {
             // A cluster gets typed keys only after all its nodes have been upgraded.
             Err(error) if error.kind() == ErrorKind::Unsupported => Ok((Vec::new(), None)),
             // Listing tables needs a majority in one partition. If that partition is unavailable, still list the other

@@ -43,8 +43,13 @@ impl SavedValue<'_> {
             hash.update(part);
         }
         hash.update(self.metadata.as_bytes());
-        RequestId(hash.digest128())
+        request_of_hash(hash.digest128())
     }
+}
+
+/// An undated id, which no key refuses as forgotten. Other hashes stay as they are, because keys remember earlier imports.
+pub(crate) fn request_of_hash(hash: u128) -> RequestId {
+    if RequestId(hash).date().is_some() { RequestId::undated(hash) } else { RequestId(hash) }
 }
 
 /// An id for a strict write if this machine's clock is wrong, because the nodes would refuse the date that the client gives
@@ -57,6 +62,12 @@ pub(crate) fn redated_request(bucket: &Bucket, clock: &ClusterClock) -> Option<R
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_hash_never_becomes_a_dated_id() {
+        assert_eq!(request_of_hash(RequestId::dated(WallTime(1), 2).0).date(), None);
+        assert_eq!(request_of_hash(7), RequestId(7));
+    }
 
     fn id(key: &'static str, value: &'static str, context: Option<&Context>) -> RequestId {
         SavedValue { key: &key.into(), value: &value.into(), metadata: &Metadata::default() }.request_id("b", context)

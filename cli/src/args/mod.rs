@@ -28,7 +28,7 @@ pub use self::config_file::xdg_dir;
 pub use self::login::LoginOptions;
 use self::seeds::parse_address;
 pub use self::seeds::{Seeds, Source};
-use crate::output::{Failure, Format};
+use crate::output::{Failure, Format, Kind};
 
 #[derive(Debug, Clone, Args)]
 pub struct Global {
@@ -98,24 +98,75 @@ pub struct Timeout {
     pub timeout: Duration,
 }
 
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Default, Clone, Args)]
 pub struct ReadQuorum {
     /// Replicas that have to answer a read: a number, one, quorum, all or default
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
     pub r: Level,
-    /// How many of the replicas of --r have to be primaries
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
+    /// How many of the replicas of --r have to be primaries [default: the bucket's setting, or all of them]
+    #[arg(
+        long,
+        value_name = "LEVEL",
+        default_value_t,
+        hide_default_value = true,
+        default_value_if("sloppy", "true", "0"),
+        conflicts_with = "sloppy"
+    )]
     pub pr: Level,
+    #[command(flatten)]
+    pub sloppy: Sloppy,
 }
 
+/// A command with these options also needs [`Sloppy`], or [`ReadQuorum`], which has it.
 #[derive(Debug, Default, Clone, Args)]
 pub struct WriteQuorum {
     /// Replicas that have to store a write: a number, one, quorum, all or default
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
     pub w: Level,
-    /// How many of the replicas of --w have to be primaries
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
+    /// How many of the replicas of --w have to be primaries [default: the bucket's setting, or all of them]
+    #[arg(
+        long,
+        value_name = "LEVEL",
+        default_value_t,
+        hide_default_value = true,
+        default_value_if("sloppy", "true", "0"),
+        conflicts_with = "sloppy"
+    )]
     pub pw: Level,
+}
+
+/// The parser applies this flag: it sets the command's `pr` and `pw` to 0.
+#[derive(Debug, Default, Clone, Args)]
+pub struct Sloppy {
+    /// Let fallbacks count in place of primaries; this survives more failures, but reads may miss acknowledged writes
+    #[arg(long = "sloppy", id = "sloppy")]
+    pub is_set: bool,
+}
+
+#[derive(Debug, Default, Clone, Copy, Args)]
+pub struct AllowIncomplete {
+    /// Only warn, and do not fail, if unreachable members may hold writes that the result lacks
+    #[arg(long = "allow-incomplete", id = "allow_incomplete")]
+    pub is_set: bool,
+}
+
+impl AllowIncomplete {
+    /// Calls `allow` on the request if the flag is set.
+    pub fn applied_to<R>(self, request: R, allow: fn(R) -> R) -> R {
+        if self.is_set { allow(request) } else { request }
+    }
+
+    /// Offers the flag after a refused page.
+    pub fn offered_in(self, failure: Failure) -> Failure {
+        if self.is_set {
+            return failure;
+        }
+        failure.hint_for(
+            Kind::Incomplete,
+            "`starling cluster status` shows which nodes are down; try again when they are up. While each partition has a \
+             majority, --allow-incomplete accepts a result that may lack writes",
+        )
+    }
 }
 
 #[derive(Debug, Clone, Args)]
@@ -131,6 +182,8 @@ pub struct WriteArgs {
     #[command(flatten)]
     pub quorum: WriteQuorum,
     #[command(flatten)]
+    pub sloppy: Sloppy,
+    #[command(flatten)]
     pub regions: RegionQuorum,
     #[command(flatten)]
     pub timeout: Timeout,
@@ -140,7 +193,7 @@ pub struct WriteArgs {
     /// Print the steps of the request on all nodes, with their times
     #[arg(long)]
     pub trace: bool,
-    /// Retry a write whose outcome is unknown, with the id from its error; the write is applied only once
+    /// Retry a write whose outcome is unknown, with the id from its error; the write is applied at most once
     #[arg(long, value_name = "ID")]
     pub request: Option<RequestId>,
 }
@@ -195,7 +248,28 @@ pub fn bytes_parser() -> impl TypedValueParser<Value = Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        read: ReadQuorum,
+        #[command(flatten)]
+        write: WriteQuorum,
+    }
+
+    #[test]
+    fn sloppy_sets_both_numbers_of_primaries_to_zero() {
+        let primaries =
+            |line: &str| Line::try_parse_from(line.split(' ')).map(|line| [line.read.pr, line.write.pw]).ok();
+        assert_eq!(primaries("bench"), Some([Level::Default; 2]));
+        assert_eq!(primaries("bench --sloppy --w all"), Some([Level::SLOPPY; 2]));
+        assert_eq!(primaries("bench --pw 0"), Some([Level::Default, Level::SLOPPY]));
+        assert_eq!(primaries("bench --sloppy --pr 1"), None);
+        assert_eq!(primaries("bench --sloppy --pw 1"), None);
+    }
 
     #[test]
     fn partitions_are_an_ascending_range_or_one_number() {

@@ -14,7 +14,7 @@ use starling_admin::units::{count, millis, plural};
 use starling_client::{Bucket, ClientError, Delete, Many};
 use starling_core::name::BucketName;
 
-use crate::args::{BucketArg, Global, WriteQuorum, bytes_parser, parse_duration};
+use crate::args::{AllowIncomplete, BucketArg, Global, Sloppy, WriteQuorum, bytes_parser, parse_duration};
 use crate::commands::import::progress::REDRAW_EVERY;
 use crate::commands::other_types;
 use crate::connect::bucket_walk::{Batch, BucketWalk};
@@ -31,7 +31,7 @@ Examples:
   starling delete-all carts -y             every key of the bucket
 
 Each key is deleted as by `starling delete`. Values that are written meanwhile stay. After an interruption, the same command \
-continues. The exit code is 4 if unreachable members may hold further keys.";
+continues. If unreachable members may hold further keys, the command deletes the keys that it reaches, and exits with 4.";
 
 /// The command ends after this many failures.
 const MOST_FAILED: usize = 20;
@@ -60,6 +60,10 @@ pub struct DeleteAllArgs {
     concurrency: Option<u16>,
     #[command(flatten)]
     write: WriteQuorum,
+    #[command(flatten)]
+    sloppy: Sloppy,
+    #[command(flatten)]
+    incomplete: AllowIncomplete,
     /// The longest time for each deletion and each page of keys, with retries
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     timeout: Duration,
@@ -97,7 +101,7 @@ pub async fn run(mut args: DeleteAllArgs, global: &Global, out: &Out) -> Result<
     }
     let undecided = report.failures.iter().any(is_undecided);
     Ok(match report.failures.is_empty() {
-        true if report.may_be_incomplete && !args.dry_run => UNDECIDED.into(),
+        true if report.may_be_incomplete && !args.dry_run && !args.incomplete.is_set => UNDECIDED.into(),
         true => ExitCode::SUCCESS,
         false if undecided => UNDECIDED.into(),
         false => FAILED.into(),
@@ -119,9 +123,17 @@ pub async fn delete_every_key(
     timeout: Duration,
     out: &Out,
 ) -> Result<DeleteAllReport, Failure> {
-    let (bucket, write) = (BucketArg::from(bucket.clone()), WriteQuorum::default());
-    let args =
-        DeleteAllArgs { bucket, prefix: Bytes::new(), dry_run: false, yes: true, concurrency: None, write, timeout };
+    let args = DeleteAllArgs {
+        bucket: BucketArg::from(bucket.clone()),
+        prefix: Bytes::new(),
+        dry_run: false,
+        yes: true,
+        concurrency: None,
+        write: WriteQuorum::default(),
+        sloppy: Sloppy::default(),
+        incomplete: AllowIncomplete::default(),
+        timeout,
+    };
     delete_pages(&args, session, false, out).await
 }
 
@@ -145,7 +157,9 @@ async fn delete_pages(
         may_be_incomplete: false,
     };
     let bucket = session.bucket(&args.bucket.name());
-    let walk = BucketWalk::new(bucket.clone(), args.prefix.clone(), None, args.timeout);
+    // A deletion removes what it reaches, and fails only at its end.
+    let incomplete = AllowIncomplete { is_set: args.incomplete.is_set || !args.dry_run };
+    let walk = BucketWalk::new(bucket.clone(), args.prefix.clone(), None, args.timeout, incomplete);
     let mut walk = walk.scanning(|scan| if dry_run { scan } else { scan.clocks() });
     let mut round = Vec::new();
     let spinner = out.spinner().with_finish(ProgressFinish::AndClear);
@@ -157,7 +171,8 @@ async fn delete_pages(
         } else {
             format!("{found} found, {} deleted", count(report.deleted))
         });
-        let batch = match walk.next().await.map_err(|error| session.failure(error, Intent::Read)) {
+        let batch = match walk.next().await.map_err(|error| incomplete.offered_in(session.failure(error, Intent::Read)))
+        {
             Err(failure) if report.deleted > 0 || !report.failures.is_empty() => {
                 spinner.finish_and_clear();
                 report.elapsed_ms = millis(began.elapsed());

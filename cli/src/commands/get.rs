@@ -24,6 +24,7 @@ const EXAMPLES: &str = "\
 Examples:
   starling get carts alice                 the value, or all siblings
   starling get carts alice --r all --explain
+  starling get carts alice --sloppy        even without a majority of the primaries
   starling get carts alice --trace         each step on each node, with its time
   starling get images logo --raw > logo.png
   starling get carts alice --replica n2    the copy on n2
@@ -45,7 +46,7 @@ pub struct GetArgs {
     pub read: ReadQuorum,
     #[command(flatten)]
     pub timeout: Timeout,
-    /// Wait until read repair has stored the result on a quorum, so that no later read returns anything older
+    /// Wait until read repair has stored the result on the quorum; the default quorum does this anyway
     #[arg(long)]
     pub wait_repair: bool,
     /// Print only the bytes of the value; fails if there are several siblings
@@ -58,7 +59,7 @@ pub struct GetArgs {
     #[arg(long, conflicts_with = "raw")]
     pub trace: bool,
     /// Print the copy of this member (a name, or host:port)
-    #[arg(long, value_name = "NODE", conflicts_with_all = ["r", "pr", "wait_repair", "explain", "trace"])]
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["r", "pr", "sloppy", "wait_repair", "explain", "trace"])]
     pub replica: Option<String>,
 }
 

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use clap::Args;
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
-use starling_client::Listing;
+use starling_client::{Keys, Listing};
 use starling_dynamodb::table::KeySchema;
 use starling_proto::data::{KeysPage, MAX_PAGE};
 
-use crate::args::{BucketArg, Global, bytes_parser, parse_duration, parse_limit};
+use crate::args::{AllowIncomplete, BucketArg, Global, bytes_parser, parse_duration, parse_limit};
 use crate::commands::other_types;
 use crate::connect::bucket_walk::BucketWalk;
 use crate::connect::session::Session;
@@ -45,6 +45,8 @@ pub struct KeysArgs {
     /// The maximum number of keys [default: all]
     #[arg(long, value_name = "N", value_parser = parse_limit)]
     limit: Option<usize>,
+    #[command(flatten)]
+    incomplete: AllowIncomplete,
     /// The longest time for each page of keys, with retries
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     timeout: Duration,
@@ -107,9 +109,12 @@ async fn scan_rest(
 ) -> Result<usize, Failure> {
     let (prefix, mut last) = (args.prefix.clone().unwrap_or_default(), all.next.take().map(|Blob(key)| key));
     let mut walk =
-        BucketWalk::new(session.bucket(&args.bucket.name()), prefix, last.clone(), args.timeout).scanning(|scan| scan);
+        BucketWalk::new(session.bucket(&args.bucket.name()), prefix, last.clone(), args.timeout, args.incomplete)
+            .scanning(|scan| scan);
     let mut found = 0;
-    while let Some(batch) = walk.next().await.map_err(|error| session.failure(error, Intent::Read))? {
+    while let Some(batch) =
+        walk.next().await.map_err(|error| args.incomplete.offered_in(session.failure(error, Intent::Read)))?
+    {
         let mut keys = batch.into_keys();
         let has_more = keys.len() > limit - found;
         keys.truncate(limit - found);
@@ -167,7 +172,8 @@ async fn fetch(
     if let Some(after) = after {
         request = request.after(after);
     }
-    request.listing().await.map_err(|error| session.failure(error.into_details(), Intent::Read))
+    let listing = args.incomplete.applied_to(request, Keys::allow_incomplete).listing().await;
+    listing.map_err(|error| args.incomplete.offered_in(session.failure(error.into_details(), Intent::Read)))
 }
 
 #[cfg(test)]

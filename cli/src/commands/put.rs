@@ -27,6 +27,7 @@ Examples:
   date | starling put log last -           read the value from standard input
   starling put carts alice '4 apples' --resolve
   starling put carts alice '4 apples' --context AQIDBA
+  starling put carts alice pears --sloppy  even without a majority of the primaries
   starling put sessions alice 'logged in' --ttl 30m
   starling put sessions alice 'still there' --resolve --keep-ttl
   starling put names alice 'user 17' --if-absent
@@ -42,8 +43,8 @@ is one. With --keep-ttl it expires when the current value does. Combine --keep-t
 an earlier command, a value that has expired since then would come back without its TTL.
 
 With --if-absent and --if-context, exit code 6 says that the condition was not met and nothing was written. Of several \
-writers at the same time, only one succeeds, unless a failure hides the first primary of the key from some nodes. Then several \
-may succeed: no value is lost, and the key has siblings. The conditions of `starling strict put` are always exact.";
+writers at the same time, at most one succeeds. During a failure, a loser may be stored as a sibling, and gets exit code 4. \
+With --sloppy or --w one, several writers may succeed. `starling strict put` never stores a loser.";
 
 /// Write a value
 #[derive(Debug, Args)]
@@ -144,7 +145,8 @@ async fn write(args: &PutArgs, key: &ObjectKey, value: Bytes, session: &Session)
 }
 
 async fn read_context(args: &PutArgs, key: &ObjectKey, session: &Session) -> Result<Option<Context>, Failure> {
-    let read = session.bucket(key.bucket()).get(key.key().clone()).r(args.r).await;
+    let get = session.bucket(key.bucket()).get(key.key().clone()).r(args.r);
+    let read = if args.write.quorum.pw == Level::SLOPPY { get.sloppy().await } else { get.await };
     let fetched = read.map_err(|error| session.failure(error, Intent::Read))?;
     Ok(fetched.context())
 }

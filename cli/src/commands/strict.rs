@@ -11,7 +11,7 @@ use starling_core::quorum::Level;
 use starling_core::strict::Operation;
 
 use crate::args::{
-    self, Global, KeyArgs, ReadQuorum, RegionQuorum, Ttl, TypeArg, WriteQuorum, parse_ttl, type_parser_where,
+    self, Global, KeyArgs, ReadQuorum, RegionQuorum, Sloppy, Ttl, TypeArg, WriteQuorum, parse_ttl, type_parser_where,
 };
 use crate::commands::key_request::KeyRequest;
 use crate::commands::put::{ExpiryArgs, ValueArgs};
@@ -156,7 +156,7 @@ impl GetArgs {
     fn into_get(self) -> get::GetArgs {
         let GetArgs { common: KeyRequest { place, timeout, trace }, of, stale, raw, explain } = self;
         let of = TypeArg { bucket_type: of.bucket_type };
-        let read = ReadQuorum { r: if stale { Level::One } else { Level::Default }, pr: Level::Default };
+        let read = ReadQuorum { r: if stale { Level::One } else { Level::Default }, ..ReadQuorum::default() };
         get::GetArgs { place, of, read, timeout, wait_repair: false, raw, explain, trace, replica: None }
     }
 }
@@ -179,7 +179,11 @@ impl WriteArgs {
     fn into_parts(self) -> (KeyArgs, Option<Context>, args::WriteArgs) {
         let WriteArgs { common: KeyRequest { place, timeout, trace }, if_context, explain, request, .. } = self;
         let (quorum, regions) = (WriteQuorum { w: Level::Default, pw: Level::Default }, RegionQuorum { count: 1 });
-        (place, if_context, args::WriteArgs { quorum, regions, timeout, explain, trace, request })
+        (
+            place,
+            if_context,
+            args::WriteArgs { quorum, sloppy: Sloppy::default(), regions, timeout, explain, trace, request },
+        )
     }
 }
 

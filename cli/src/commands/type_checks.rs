@@ -6,7 +6,7 @@ use starling_core::datatype::DataType;
 use starling_core::name::BucketType;
 use starling_core::quorum::Level;
 
-use crate::args::WriteArgs;
+use crate::args::{ReadQuorum, WriteArgs};
 use crate::commands::delete::{DeleteArgs, TypedDeleteArgs};
 use crate::commands::get::GetArgs;
 use crate::commands::put::PutArgs;
@@ -23,7 +23,7 @@ impl GetArgs {
         if !bucket_type.properties().uses_paxos() {
             return Ok(());
         }
-        let quorums = [("r", is_set(self.read.r)), ("pr", is_set(self.read.pr)), ("wait-repair", self.wait_repair)];
+        let quorums = [self.read.flags().as_slice(), &[("wait-repair", self.wait_repair)]].concat();
         if !bucket_type.properties().holds_locks() {
             return refuse(
                 bucket_type,
@@ -69,7 +69,7 @@ impl TypedDeleteArgs {
 
 impl Selection {
     pub fn check_type(&self) -> Result<(), Failure> {
-        self.check_quorums(&[("r", is_set(self.read.r)), ("pr", is_set(self.read.pr))])
+        self.check_quorums(&self.read.flags())
     }
 
     fn check_quorums(&self, flags: &[(&str, bool)]) -> Result<(), Failure> {
@@ -85,6 +85,13 @@ impl DeleteRangeArgs {
     pub fn check_type(&self) -> Result<(), Failure> {
         self.selection.check_type()?;
         self.selection.check_quorums(&[("w", is_set(self.write.w)), ("pw", is_set(self.write.pw))])
+    }
+}
+
+impl ReadQuorum {
+    /// Each flag, and whether it was given. `--sloppy` comes first, because it sets `pr`.
+    pub fn flags(&self) -> [(&'static str, bool); 3] {
+        [("sloppy", self.sloppy.is_set), ("r", is_set(self.r)), ("pr", is_set(self.pr))]
     }
 }
 
@@ -109,7 +116,12 @@ fn check_strict_write(
     if context.is_some_and(|context| context.as_bytes().is_empty()) {
         return Err(Failure::usage(EMPTY_CONTEXT));
     }
-    let quorums = [("r", is_set(r)), ("w", is_set(write.quorum.w)), ("pw", is_set(write.quorum.pw))];
+    let quorums = [
+        ("sloppy", write.sloppy.is_set),
+        ("r", is_set(r)),
+        ("w", is_set(write.quorum.w)),
+        ("pw", is_set(write.quorum.pw)),
+    ];
     refuse(bucket_type, &quorums, NEEDS_MAJORITY)?;
     refuse(bucket_type, &[("regions", write.regions.count > 1)], "strict keys and locks stay in their own region")
 }

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::stream::BoxStream;
 use starling_client::scan::{Entry, Scan};
-use starling_client::{Bucket, ClientError, Error, ErrorKind, Listing};
+use starling_client::{Bucket, ClientError, Error, ErrorKind, Keys, Listing};
+
+use crate::args::AllowIncomplete;
 
 pub struct BucketWalk {
     bucket: Bucket,
@@ -18,6 +20,7 @@ pub struct BucketWalk {
     after: Option<Bytes>,
     /// The time limit of each page.
     timeout: Duration,
+    incomplete: AllowIncomplete,
     source: Source,
     may_be_incomplete: bool,
 }
@@ -36,13 +39,20 @@ pub enum Batch {
 
 impl BucketWalk {
     /// A walk that uses only listings.
-    pub fn new(bucket: Bucket, prefix: Bytes, after: Option<Bytes>, timeout: Duration) -> BucketWalk {
-        BucketWalk { bucket, prefix, after, timeout, source: Source::Listing, may_be_incomplete: false }
+    pub fn new(
+        bucket: Bucket,
+        prefix: Bytes,
+        after: Option<Bytes>,
+        timeout: Duration,
+        incomplete: AllowIncomplete,
+    ) -> BucketWalk {
+        BucketWalk { bucket, prefix, after, timeout, incomplete, source: Source::Listing, may_be_incomplete: false }
     }
 
     /// Uses a scan with these options, as long as that is possible.
     pub fn scanning(self, set_options: impl FnOnce(Scan) -> Scan) -> BucketWalk {
         let scan = set_options(self.bucket.scan().prefix(self.prefix.clone()).timeout(self.timeout));
+        let scan = self.incomplete.applied_to(scan, Scan::allow_incomplete);
         BucketWalk { source: Source::Scan(scan.ordered_listing(self.after.clone())), ..self }
     }
 
@@ -73,7 +83,8 @@ impl BucketWalk {
 
     async fn list(&mut self) -> Result<Option<Batch>, ClientError> {
         self.source = Source::Listing;
-        let mut page = self.bucket.keys().prefix(self.prefix.clone()).timeout(self.timeout);
+        let keys = self.bucket.keys().prefix(self.prefix.clone()).timeout(self.timeout);
+        let mut page = self.incomplete.applied_to(keys, Keys::allow_incomplete);
         if let Some(after) = self.after.clone() {
             page = page.after(after);
         }

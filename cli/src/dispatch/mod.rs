@@ -35,8 +35,8 @@ The addresses come from --node, else from STARLING_NODES (separated by commas), 
 (~/.config/starling/config.toml: nodes = [\"host:port\"]), else from the local cluster. The options \
 for logging in have variables too (STARLING_CERTS_DIR for --certs-dir), and a table [login] in that file (certs_dir = \"…\").
 
-Exit codes: 0 done, 1 failed, 2 usage, 3 not found, 4 quorum not met or outcome unknown, 5 unreachable or \
-overloaded, and nothing was done, 6 condition not met or lock held, and nothing was done, 7 authentication failed or permission denied, \
+Exit codes: 0 done, 1 failed, 2 usage, 3 not found, 4 quorum not met, outcome unknown or incomplete, 5 unreachable, overloaded or \
+too few primaries, and nothing was done, 6 condition not met or lock held, and nothing was done, 7 authentication failed or permission denied, \
 8 the cursor of `watch` has expired, 9 lock lost, 10 the command of `chaos run` failed.";
 
 const SHELL_EXAMPLES: &str = "\

@@ -10,10 +10,12 @@ use starling_backup::BackupError;
 use starling_client::{ClientError, ErrorKind};
 use starling_core::ids::RequestId;
 use starling_core::name::BucketName;
+use starling_core::quorum::Quorum;
 use starling_core::report::{Outcome, ReplicaReport, Role};
 use starling_core::strict::InvalidOperation;
 use starling_import::ImportError;
 use starling_local::{InvalidShape, LocalError, PortBusy, PortHolder};
+use starling_proto::data::TOO_FEW_PRIMARIES;
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 use starling_proto::strict::{PARTITION_CLOSED, REQUEST_FORGOTTEN};
 use starling_proto::transaction::KEY_BUSY;
@@ -47,6 +49,10 @@ pub enum Kind {
     Internal,
     /// Too few replicas answered a read or a strict write. Nothing was written.
     QuorumNotMet,
+    /// Too few primaries of the key are up, and nothing was written.
+    TooFewPrimaries,
+    /// A conditional write is stored, but so is a concurrent write. Do not repeat the command: resolve the key's siblings.
+    ConcurrentWrite,
     /// The write may survive or not.
     OutcomeUnknown,
     /// An increment has counted once or not at all. Repeating the command may count it twice.
@@ -86,11 +92,12 @@ impl Kind {
             Kind::Refused | Kind::Failed | Kind::Internal | Kind::NameInUse | Kind::Declined => FAILED,
             Kind::Usage => 2,
             Kind::QuorumNotMet
+            | Kind::ConcurrentWrite
             | Kind::OutcomeUnknown
             | Kind::IncrementUnknown
             | Kind::IncrementNotReplicated
             | Kind::Incomplete => UNDECIDED,
-            Kind::NoCluster | Kind::Unreachable | Kind::KeyBusy => 5,
+            Kind::NoCluster | Kind::Unreachable | Kind::TooFewPrimaries | Kind::KeyBusy => 5,
             Kind::ConditionNotMet | Kind::OutOfBounds | Kind::LockHeld => 6,
             Kind::Denied => 7,
             Kind::CursorExpired => 8,
@@ -100,7 +107,10 @@ impl Kind {
 
     /// Whether a retry may succeed.
     pub fn is_transient(self) -> bool {
-        matches!(self, Kind::Unreachable | Kind::KeyBusy | Kind::QuorumNotMet | Kind::OutcomeUnknown)
+        matches!(
+            self,
+            Kind::Unreachable | Kind::TooFewPrimaries | Kind::KeyBusy | Kind::QuorumNotMet | Kind::OutcomeUnknown
+        )
     }
 }
 
@@ -218,12 +228,23 @@ impl Failure {
         }
         let (kind, advice) = (error.kind(), error.advice());
         let region_hint = region_hint(&error, intent);
+        let lacks_primaries = error.code() == Some(TOO_FEW_PRIMARIES);
+        let is_forgotten = error.code() == Some(REQUEST_FORGOTTEN);
         let mut failure = Failure::from_client(error.into_details(), intent, names);
         failure.hint = region_hint.or(failure.hint);
         match kind {
             ErrorKind::IncrementUnknown => Failure { kind: Kind::IncrementUnknown, ..failure }.hint(advice),
             ErrorKind::IncrementNotReplicated => Failure { kind: Kind::IncrementNotReplicated, ..failure },
+            ErrorKind::ConcurrentWrite => Failure { kind: Kind::ConcurrentWrite, request: None, ..failure }.hint(
+                "the value is stored, but not alone: `starling get` shows the siblings, and `starling put --resolve` \
+                 replaces them",
+            ),
             ErrorKind::Unsupported => failure.hint(advice),
+            _ if is_forgotten => failure.hint(advice),
+            _ if lacks_primaries => Failure { kind: Kind::TooFewPrimaries, ..failure }.hint(
+                "nothing was done: `starling cluster status` shows which nodes are down. With --sloppy, fallbacks take \
+                 the write, but reads may miss it until it is handed off",
+            ),
             _ => failure,
         }
     }
@@ -242,7 +263,7 @@ impl Failure {
             return Failure { message, ..Failure::from_error(error, intent, names) }.hint(hint);
         }
         let (kind, advice) = (error.kind(), error.advice());
-        let has_own_advice = matches!(error.code(), Some(PARTITION_CLOSED | REQUEST_FORGOTTEN));
+        let has_own_advice = error.code() == Some(PARTITION_CLOSED);
         let failure = Failure::from_error(error, intent, names);
         match kind {
             ErrorKind::OutOfBounds => Failure { kind: Kind::OutOfBounds, ..failure }.hint(advice),
@@ -279,8 +300,8 @@ impl Failure {
                 .hint("nothing was done: send fewer requests at once, or add nodes"),
             ClientError::RetriesSpent { .. } => Failure::new(Kind::Unreachable, message)
                 .hint("nothing was done: wait a little; `starling cluster status` shows what is wrong"),
-            ClientError::ReadQuorumNotMet { counted, replicas, .. } => Failure {
-                hint: Some(after_a_missed_read(counted.primaries, &replicas).to_owned()),
+            ClientError::ReadQuorumNotMet { quorum, counted, replicas } => Failure {
+                hint: Some(after_a_missed_read(quorum, counted.primaries, &replicas).to_owned()),
                 replicas: ReplicaResult::all(&replicas, names),
                 ..Failure::new(
                     Kind::QuorumNotMet,
@@ -360,7 +381,7 @@ fn region_hint(error: &starling_client::Error, intent: Intent) -> Option<String>
     Some(format!("{hint}; `starling region status` shows the links"))
 }
 
-fn after_a_missed_read(counted: usize, replicas: &[ReplicaReport]) -> &'static str {
+fn after_a_missed_read(quorum: Quorum, counted: usize, replicas: &[ReplicaReport]) -> &'static str {
     let has_answered = |replica: &&ReplicaReport| {
         replica.role == Role::Primary && matches!(replica.outcome, Outcome::Found { .. } | Outcome::NotFound)
     };
@@ -370,11 +391,12 @@ fn after_a_missed_read(counted: usize, replicas: &[ReplicaReport]) -> &'static s
     }
     let is_empty_fallback =
         |replica: &ReplicaReport| replica.role != Role::Primary && replica.outcome == Outcome::NotFound;
-    if replicas.iter().any(is_empty_fallback) {
+    if quorum.is_sloppy() && replicas.iter().any(is_empty_fallback) {
         return "a fallback without a copy does not count, since the primaries may hold one: `starling cluster status` \
                 shows which nodes are down; try again when a primary is up";
     }
-    "try again, or ask for fewer replicas with --r and --pr: `--r one` returns what one replica has, which may be old"
+    "try again, or ask for fewer replicas: `--r one` returns what one replica has, and --sloppy lets fallbacks answer. \
+     Both may miss acknowledged writes"
 }
 
 /// These messages contain their own advice.

@@ -149,11 +149,22 @@ impl Report for BucketReport {
                     page.prose(format!("`{}` has no effect, because {reason}", setting.setting));
                 }
             }
+            if is_sloppy(self) {
+                page.prose("the bucket is sloppy: fallbacks count, so its reads may miss acknowledged writes");
+            }
         } else if !self.own_rules && self.bucket.properties().why_no_rules().is_none() {
             page.blank();
             page.prose("the bucket has the same rules as all others: `starling bucket set` changes them");
         }
     }
+}
+
+fn is_sloppy(bucket: &BucketReport) -> bool {
+    let is_zero = |name: &str| {
+        let mut in_force = bucket.settings.iter().filter(|setting| setting.ignored_because.is_none());
+        in_force.any(|setting| setting.setting == name && setting.value.as_deref() == Some("0"))
+    };
+    is_zero("pr") && is_zero("pw")
 }
 
 #[cfg(test)]
@@ -257,6 +268,19 @@ the sizes are of one copy, and were sampled 12s ago; nodes keep a sample for a m
 any other bucket gets 3 replicas and keeps siblings
 ";
         assert_eq!(all().text(), expected);
+    }
+
+    #[test]
+    fn a_bucket_is_called_sloppy_if_neither_quorum_needs_a_primary() {
+        let (layout, names) = ruled();
+        let bucket = "carts".parse().unwrap();
+        let mut settings = Settings::default();
+        for (name, is_sloppy) in [("pw", false), ("pr", true)] {
+            let changes = Changes::from([(name.to_owned(), Some("0".to_owned()))]);
+            settings.apply(&bucket, &changes, WallTime(1), DirectoryId(11)).unwrap();
+            let text = BucketReport::new(&layout, &bucket, settings.registers(&bucket), &names).text();
+            assert_eq!(text.contains("the bucket is sloppy"), is_sloppy, "{text}");
+        }
     }
 
     #[test]

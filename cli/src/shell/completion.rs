@@ -79,9 +79,9 @@ impl Completer {
 
     async fn buckets(&self, bucket_type: BucketType) -> Result<Vec<String>, Failure> {
         let session = Session::open(&self.global, LIMIT).await?;
-        let buckets = session.client().buckets_of(bucket_type).await;
+        let buckets = session.client().bucket_listing(bucket_type).allow_incomplete().await;
         let buckets = buckets.map_err(|error| Failure::from_error(error, Intent::Read, &session.names))?;
-        Ok(buckets.iter().map(ToString::to_string).collect())
+        Ok(buckets.found.iter().map(ToString::to_string).collect())
     }
 
     async fn indexes(&self, bucket: &str, bucket_type: BucketType) -> Result<Vec<String>, Failure> {
@@ -129,7 +129,7 @@ impl Completer {
         let session = Session::open(&self.global, LIMIT).await?;
         let failed = |error| session.failure(error, Intent::Read);
         let bucket = session.bucket(&bucket.with_type(bucket_type));
-        let page = bucket.keys().prefix(word.to_owned()).limit(MOST_KEYS).await.map_err(failed)?;
+        let page = bucket.keys().allow_incomplete().prefix(word.to_owned()).limit(MOST_KEYS).await.map_err(failed)?;
         Ok(page.keys.iter().filter_map(|key| as_typed(key)).collect())
     }
 
@@ -138,7 +138,7 @@ impl Completer {
     async fn groups(&self, bucket: &str, bucket_type: BucketType, word: &str) -> Result<Vec<String>, Failure> {
         let Ok(bucket) = bucket.parse::<BucketName>() else { return Ok(Vec::new()) };
         let (session, bucket) = (Session::open(&self.global, LIMIT).await?, bucket.with_type(bucket_type));
-        let listing = || session.bucket(&bucket).keys().prefix(word.to_owned()).limit(MOST_KEYS);
+        let listing = || session.bucket(&bucket).keys().allow_incomplete().prefix(word.to_owned()).limit(MOST_KEYS);
         let (mut groups, mut request) = (Vec::<String>::new(), listing());
         while groups.len() < MOST_KEYS {
             let Ok(page) = request.await else { break };

@@ -11,7 +11,7 @@ use crate::retry::Retry;
 
 impl Router {
     /// Avoids the nodes that have missed a quorum which the node at `via` has met. Otherwise a third of all requests would
-    /// need a retry while a zone is cut off, which is more than the retry budget pays for.
+    /// need a pause and a retry while a zone is cut off.
     pub(super) fn avoid_cut_off_nodes(&self, retry: &Retry, via: &str) {
         for address in retry.missed_by().iter().filter(|address| *address != via) {
             self.avoid(address, PENALTY);

@@ -28,6 +28,9 @@ pub struct Call {
     pub has_first_attempt: bool,
     pub has_retry: bool,
     pub has_receipt_only: bool,
+    pub keeps_receipt: bool,
+    /// The `pr` or `pw` of each key.
+    pub primaries: Vec<Level>,
 }
 
 /// The results of a call, or `None` if the node does not answer.

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
-use starling_proto::data::RequestError;
+use starling_proto::data::{Effect, RequestError};
+use starling_proto::strict::REQUEST_FORGOTTEN;
 
 use crate::bulk::{Call, cluster};
 
@@ -81,4 +82,23 @@ async fn after_a_failed_hedge_the_retry_goes_to_a_third_node() {
     let calls = cluster.calls.lock().unwrap().split_off(WARM_UP);
     let nodes: BTreeSet<_> = calls.iter().map(|(node, _)| node).collect();
     assert_eq!((calls.len(), nodes.len()), (3, 3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hedge_that_is_refused_as_forgotten_does_not_fail_its_write_and_needs_no_receipt() {
+    let both_arrived = Barrier::new(2);
+    let script = move |number, call: &Call| {
+        if [WARM_UP, WARM_UP + 1].contains(&number) {
+            tokio::task::block_in_place(|| both_arrived.wait());
+        }
+        let forgotten = RequestError::other(REQUEST_FORGOTTEN, Effect::OutcomeUnknown, "forgotten".to_owned());
+        Some(if call.has_first_attempt || call.has_receipt_only { Ok(vec![Ok(())]) } else { Err(forgotten) })
+    };
+    let cluster = cluster(2, Duration::from_secs(40), script).await;
+    let bucket = cluster.client.bucket("b").unwrap();
+    for _ in 0..=WARM_UP {
+        assert_eq!(bucket.put("k", "v").await.unwrap().attempts(), 1);
+    }
+    let firsts: Vec<bool> = cluster.calls()[WARM_UP..].iter().map(|call| call.has_first_attempt).collect();
+    assert_eq!(firsts, [true, false]);
 }

@@ -20,15 +20,15 @@ use starling_proto::bulk::{Bulk, Results};
 use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel, drive};
 use starling_proto::control::ClusterView;
 use starling_proto::data::{
-    BucketsRequest, DataService, Expiry, GetReply, GetRequest, KeysPage, KeysRequest, Listed, LocateRequest, Location,
-    PutReply, PutReplyOptions, PutRequest, RequestError, SiblingView, WithOptions,
+    BucketsRequest, DataService, Expiry, GetReply, GetRequest, KeysPage, KeysRequest, Listed, ListingOptions,
+    LocateRequest, Location, PutReply, PutReplyOptions, PutRequest, RequestError, SiblingView, WithOptions,
 };
 use starling_proto::feed::{FeedPage, FeedRequest, FeedsPage, FeedsRequest};
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
 use starling_proto::index::{IndexReply, IndexRequest, QueryPage, QueryRequest};
 use starling_proto::login::Denied;
-use starling_proto::range::{RangePage, RangeRequest};
-use starling_proto::scan::{ScanPage, ScanRequest};
+use starling_proto::range::{RangePage, RangePageOptions, RangeRequest};
+use starling_proto::scan::{ScanEntry, ScanPage, ScanRequest};
 use starling_proto::table::DynamodbRequest;
 use starling_proto::transaction::{SnapshotRequest, TransactOutcome, TransactRequest};
 use starling_proto::{CallContext, build_id, compat};
@@ -65,6 +65,8 @@ pub struct MockNode {
     pub guard: Guard,
     /// Answers gets and puts, in place of `behaviour`.
     pub script: Option<Script>,
+    /// Whether members that the node cannot reach may hold further keys.
+    pub lacks_keys: bool,
     /// Passes transactions to the test, which answers them.
     pub transactions: Option<mpsc::Sender<Received>>,
     /// The version and the value of every key in a snapshot. At 0, the keys are missing.
@@ -105,6 +107,7 @@ impl MockNode {
             forgotten: Arc::default(),
             guard: Arc::new(|_, _| None),
             script: None,
+            lacks_keys: false,
             transactions: None,
             version: Arc::default(),
             connections: Arc::default(),
@@ -157,6 +160,14 @@ impl MockNode {
             Some(answer) => answer,
             None => std::future::pending().await,
         }
+    }
+
+    /// Refuses a page that may be incomplete, unless the request allows it.
+    async fn check_page(&self, allow_incomplete: bool) -> Result<ListingOptions, RequestError> {
+        if self.lacks_keys && !allow_incomplete {
+            return Err(RequestError::Incomplete("members are unreachable".to_owned()));
+        }
+        self.respond(ListingOptions { may_be_incomplete: self.lacks_keys }).await
     }
 
     async fn respond<T>(&self, answer: T) -> Result<T, RequestError> {
@@ -219,12 +230,13 @@ impl DataService for MockNode {
         Ok(WithOptions::from(self.view.layout.clone().unwrap()))
     }
 
-    async fn keys(self, _: CallContext, _: KeysRequest) -> Result<Listed<KeysPage>, RequestError> {
-        unreachable!("no test calls this")
+    async fn keys(self, _: CallContext, request: KeysRequest) -> Result<Listed<KeysPage>, RequestError> {
+        let options = self.check_page(request.options.allow_incomplete).await?;
+        Ok(Listed { body: KeysPage { keys: Vec::new(), next: None }, options })
     }
 
-    async fn buckets(self, _: CallContext, _: BucketsRequest) -> Result<Listed<Vec<BucketName>>, RequestError> {
-        unreachable!("no test calls this")
+    async fn buckets(self, _: CallContext, request: BucketsRequest) -> Result<Listed<Vec<BucketName>>, RequestError> {
+        Ok(Listed { body: Vec::new(), options: self.check_page(request.options.allow_incomplete).await? })
     }
 
     async fn get_many(
@@ -241,6 +253,8 @@ impl DataService for MockNode {
                 has_first_attempt: false,
                 has_retry: false,
                 has_receipt_only: false,
+                keeps_receipt: false,
+                primaries: gets.body.iter().map(|get| get.pr).collect(),
             })
             .await?;
         let reply = |get: GetRequest| GetReply { context: Some(get.key.key().clone()), ..GetReply::default() };
@@ -258,8 +272,10 @@ impl DataService for MockNode {
         let has_first_attempt = puts.body.iter().any(|put| put.options.first_attempt);
         let has_retry = puts.body.iter().any(|put| put.options.is_retry);
         let has_receipt_only = puts.body.iter().any(|put| put.options.receipt_only);
-        let results =
-            self.follow_script(Call { keys, ids, bytes, has_first_attempt, has_retry, has_receipt_only }).await?;
+        let keeps_receipt = puts.body.iter().any(|put| put.options.keeps_receipt);
+        let primaries = puts.body.iter().map(|put| put.pw).collect();
+        let call = Call { keys, ids, bytes, has_first_attempt, has_retry, has_receipt_only, keeps_receipt, primaries };
+        let results = self.follow_script(call).await?;
         let reply = |()| PutReply {
             siblings: 1,
             context: None,
@@ -306,16 +322,30 @@ impl DataService for MockNode {
         self.respond(vec![GetReply { siblings, ..GetReply::default() }; request.keys.len()].into()).await
     }
 
-    async fn scan(self, _: CallContext, _: ScanRequest) -> Result<ScanPage, RequestError> {
-        unreachable!("no test calls this")
+    async fn scan(self, _: CallContext, request: ScanRequest) -> Result<ScanPage, RequestError> {
+        Ok(ScanPage { options: self.check_page(request.options.allow_incomplete).await?, ..ScanPage::default() })
     }
 
-    async fn range(self, _: CallContext, _: RangeRequest) -> Result<RangePage, RequestError> {
-        self.respond(RangePage::default()).await
+    /// A node that lacks keys has a complete page with the key `g/1`, and then an incomplete page with `g/2`.
+    async fn range(self, _: CallContext, request: RangeRequest) -> Result<RangePage, RequestError> {
+        if !self.lacks_keys {
+            return self.respond(RangePage::default()).await;
+        }
+        let page = |key: &'static str, may_be_incomplete: bool| RangePage {
+            entries: vec![ScanEntry { key: key.into(), ..ScanEntry::default() }],
+            count: 1,
+            next: (!may_be_incomplete).then(|| key.into()),
+            options: RangePageOptions { may_be_incomplete: Some(may_be_incomplete) },
+        };
+        if request.range.after.is_none() {
+            return Ok(page("g/1", false));
+        }
+        self.check_page(request.options.allow_incomplete).await?;
+        Ok(page("g/2", true))
     }
 
-    async fn query(self, _: CallContext, _: QueryRequest) -> Result<QueryPage, RequestError> {
-        unreachable!("no test calls this")
+    async fn query(self, _: CallContext, request: QueryRequest) -> Result<QueryPage, RequestError> {
+        Ok(QueryPage { options: self.check_page(request.options.allow_incomplete).await?, ..QueryPage::default() })
     }
 
     async fn indexes(self, _: CallContext, _: IndexRequest) -> Result<IndexReply, RequestError> {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use starling_client::{Client, ClientBuilder, ErrorKind};
 use starling_core::ids::RequestId;
-use starling_proto::data::{Effect, RequestError};
+use starling_proto::data::{Effect, RequestError, TOO_FEW_PRIMARIES};
 use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
 
 use crate::bulk::{Answer, Call};
@@ -25,7 +25,7 @@ type Mode = Option<Result<(), RequestError>>;
 struct Region {
     address: String,
     mode: Arc<Mutex<Mode>>,
-    writes: Arc<Mutex<Vec<RequestId>>>,
+    calls: Arc<Mutex<Vec<Call>>>,
 }
 
 impl Region {
@@ -36,7 +36,7 @@ impl Region {
     async fn start_with(mode: Mode, behaviour: Behaviour) -> Region {
         let (listener, address) = listener().await;
         let node = MockNode::new(view(layout(vec![member(1, address.clone())])));
-        let region = Region { address, mode: Arc::new(Mutex::new(mode)), writes: Arc::default() };
+        let region = Region { address, mode: Arc::new(Mutex::new(mode)), calls: Arc::default() };
         let shared = region.clone();
         let script = move |call: Call| shared.answer(call);
         tokio::spawn(MockNode { behaviour, script: Some(Arc::new(script)), ..node }.serve(listener));
@@ -44,13 +44,19 @@ impl Region {
     }
 
     fn answer(&self, call: Call) -> Answer {
-        self.writes.lock().unwrap().extend(call.ids);
+        self.calls.lock().unwrap().push(call.clone());
         let result = self.mode.lock().unwrap().clone()?;
         Some(Ok(vec![result; call.keys.len()]))
     }
 
     fn writes(&self) -> Vec<RequestId> {
-        self.writes.lock().unwrap().clone()
+        self.calls.lock().unwrap().iter().flat_map(|call| call.ids.clone()).collect()
+    }
+
+    /// For each call with writes, whether it is a first attempt.
+    fn first_attempts(&self) -> Vec<bool> {
+        let calls = self.calls.lock().unwrap();
+        calls.iter().filter(|call| !call.ids.is_empty()).map(|call| call.has_first_attempt).collect()
     }
 
     fn builder(&self) -> ClientBuilder {
@@ -139,5 +145,22 @@ async fn failover_needs_valid_bucket_patterns() {
     for patterns in [vec![], vec!["a*b"]] {
         let connected = eu.builder().failover(patterns, [eu.builder()]).connect().await;
         assert_eq!(connected.err().map(|error| error.kind()), Some(ErrorKind::Invalid));
+    }
+}
+
+#[tokio::test]
+async fn a_write_keeps_its_id_in_the_next_region_and_is_marked_only_if_it_may_have_been_applied() {
+    for (mode, is_still_first) in [(fails(TOO_FEW_PRIMARIES, Effect::TryElsewhere), true), (SILENT, false)] {
+        for is_typed in [false, true] {
+            let eu = Region::start(mode.clone()).await;
+            let us = Region::start(SERVES).await;
+            let client = client(&eu, &us).await;
+            let stored = match is_typed {
+                true => client.sets("carts").unwrap().add("k", ["figs"]).await.unwrap().stored,
+                false => client.bucket("carts").unwrap().put("k", "v").await.unwrap(),
+            };
+            assert_eq!([eu.writes(), us.writes()], [[stored.request()]; 2]);
+            assert_eq!([eu.first_attempts(), us.first_attempts()], [[true], [is_still_first]]);
+        }
     }
 }

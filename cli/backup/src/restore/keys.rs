@@ -10,7 +10,6 @@ use futures::{Stream, StreamExt as _};
 use starling_admin::clock::ClusterClock;
 use starling_client::{Bucket, ClientError, Context, Delete, Error, ErrorKind, Fetched, Many, Put};
 use starling_core::codec;
-use starling_core::ids::RequestId;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 use starling_core::wall::WallTime;
@@ -23,7 +22,7 @@ use crate::BackupError;
 use crate::data_file::{Record, Sibling};
 use crate::parts::{is_partly_written, may_be_partly_written, parts_of};
 use crate::retry::Outage;
-use crate::saved_value::{SavedValue, redated_request};
+use crate::saved_value::{SavedValue, redated_request, request_of_hash};
 
 /// How the keys of one bucket are restored.
 pub(super) struct KeyWriter<'a> {
@@ -243,9 +242,9 @@ impl KeyWriter<'_> {
             saved.request_id(name.as_str(), context.as_ref())
         } else {
             let write: (&Bytes, usize, Option<&Bytes>) = (&record.key, at, context.as_ref().map(Context::as_bytes));
-            RequestId(xxh3_128_with_seed(&codec::encode(&write), self.restore.request_seed))
+            request_of_hash(xxh3_128_with_seed(&codec::encode(&write), self.restore.request_seed))
         };
-        put.context(context).request(request)
+        put.context(context).request_without_receipt(request)
     }
 }
 

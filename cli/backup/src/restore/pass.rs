@@ -176,7 +176,7 @@ impl Restore {
 
     /// A page of the keys that have a value in the cluster. It can include keys of other slices.
     async fn live_keys(&self, bucket: &Bucket, slice: &Slice<'_>, after: Option<Cursor>) -> Result<Page, BackupError> {
-        let mut scan = bucket.scan().prefix(self.options.prefix.clone());
+        let mut scan = bucket.scan().allow_incomplete().prefix(self.options.prefix.clone());
         // In a table, or a bucket with another name, the keys of the slice lie in all partitions.
         if bucket.name() == slice.bucket && !slice.bucket.properties().holds_items() {
             scan = scan.partitions(slice.range_in(self.client.layout().partitions()));

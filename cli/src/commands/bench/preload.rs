@@ -128,7 +128,7 @@ impl FirstPut {
         let (value, id) = (self.requests.value(), RequestId(rand::random()));
         let mut attempt = 1;
         loop {
-            match self.requests.put(self.key.clone(), value.clone()).request(id).await {
+            match self.requests.put(self.key.clone(), value.clone()).request_without_receipt(id).await {
                 Ok(stored) => return Ok(stored.context()),
                 Err(error) if attempt == ATTEMPTS || matches!(error, ClientError::Invalid(_)) => {
                     return Err(self.requests.failure(error, Intent::Write(None)));

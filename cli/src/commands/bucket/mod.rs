@@ -41,6 +41,7 @@ Examples:
   starling bucket show carts
   starling bucket set sessions --r one --ttl 30m
   starling bucket set carts --feed on
+  starling bucket set carts --sloppy on
   starling bucket set views --type counters --ttl 1h
   starling bucket overwrite sessions --ttl 30m
   starling bucket set sessions --replicas 2 --siblings last-write-wins
@@ -105,7 +106,7 @@ struct OverwriteArgs {
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 #[group(required = true, multiple = true, id = "what", args = [
-    "replicas", "siblings", "r", "w", "pw", "ttl", "max_siblings", "max_object_size", "feed",
+    "replicas", "siblings", "r", "pr", "w", "pw", "sloppy", "ttl", "max_siblings", "max_object_size", "feed",
 ])]
 struct SetArgs {
     #[command(flatten)]
@@ -129,18 +130,25 @@ struct RulesArgs {
 
 const RULES: [&str; 2] = ["replicas", "siblings"];
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Settings, applied at once; `default` clears one")]
 struct SettingsArgs {
     /// The default read quorum: a number, one, quorum or all
     #[arg(long, value_name = "LEVEL", conflicts_with_all = RULES)]
     r: Option<Level>,
+    /// The default number of primaries in a read quorum: a number from 0, one, quorum or all. Unless it is set, it equals r
+    #[arg(long, value_name = "LEVEL", conflicts_with_all = RULES)]
+    pr: Option<Level>,
     /// The default write quorum: a number, one, quorum or all; at most the number of replicas
     #[arg(long, value_name = "LEVEL", conflicts_with_all = RULES)]
     w: Option<Level>,
-    /// The default number of primaries in a write quorum: a number, one, quorum or all
+    /// The default number of primaries in a write quorum: a number from 0, one, quorum or all. Unless it is set, it equals w
     #[arg(long, value_name = "LEVEL", conflicts_with_all = RULES)]
     pw: Option<Level>,
+    /// Whether fallbacks count in place of primaries: `on` sets pr and pw to 0, and `off` clears both. A sloppy bucket survives
+    /// more failures, but its reads may miss acknowledged writes
+    #[arg(long, value_name = "STATE", value_parser = parse_sloppy, conflicts_with_all = RULES, conflicts_with_all = ["pr", "pw"])]
+    sloppy: Option<Level>,
     /// The default TTL, such as 30m or 7days; `never` for none
     #[arg(long, value_name = "DURATION", value_parser = parse_ttl, conflicts_with_all = RULES)]
     ttl: Option<Text>,
@@ -290,14 +298,14 @@ async fn check_visible(control: &ControlClient, bucket: &BucketName) -> Result<(
 async fn set(
     global: &Global,
     bucket: &BucketName,
-    [r, w, pw]: [Level; 3],
+    [r, pr, w, pw]: [Level; 4],
     changes: Changes,
     out: &Out,
 ) -> Result<(Arc<Layout>, Registers, Names), Failure> {
     let member = MemberConnection::open(global, STATUS_LIMIT).await?;
     let layout = Arc::clone(&member.layout);
     let copies = layout.replicas_of(bucket);
-    let possible = Quorum::of_read(r, Level::Default, copies).and(Quorum::of_write(w, pw, copies));
+    let possible = Quorum::of_read(r, pr, copies).and(Quorum::of_write(w, pw, copies));
     possible.map_err(impossible)?;
     let registers =
         member.control.change_settings(SettingsChange { bucket: bucket.clone(), changes }, STATUS_LIMIT).await;
@@ -335,8 +343,8 @@ impl RulesArgs {
 }
 
 impl SettingsArgs {
-    fn levels(&self) -> [Level; 3] {
-        [self.r, self.w, self.pw].map(Option::unwrap_or_default)
+    fn levels(&self) -> [Level; 4] {
+        [self.r, self.pr, self.w, self.pw].map(Option::unwrap_or_default)
     }
 
     /// The settings that are given.
@@ -344,8 +352,9 @@ impl SettingsArgs {
         let level = |level: Level| Text((level != Level::Default).then(|| level.to_string()));
         let given = [
             (Setting::R.name(), self.r.map(level)),
+            (Setting::Pr.name(), self.pr.or(self.sloppy).map(level)),
             (Setting::W.name(), self.w.map(level)),
-            (Setting::Pw.name(), self.pw.map(level)),
+            (Setting::Pw.name(), self.pw.or(self.sloppy).map(level)),
             (Setting::Ttl.name(), self.ttl),
             (Setting::MaxSiblings.name(), self.max_siblings),
             (Setting::MaxObjectSize.name(), self.max_object_size),
@@ -383,6 +392,15 @@ fn parse_size(text: &str) -> Result<Text, String> {
     or_default(text, |text| text.parse().map(|ByteSize(bytes)| bytes.to_string()).map_err(|_: String| expected()))
 }
 
+/// The level of `pr` and `pw`.
+fn parse_sloppy(text: &str) -> Result<Level, String> {
+    match text {
+        "on" => Ok(Level::SLOPPY),
+        "off" | "default" => Ok(Level::Default),
+        _ => Err("expected on or off".to_owned()),
+    }
+}
+
 fn parse_feed(text: &str) -> Result<Text, String> {
     let expected = || "expected on or off".to_owned();
     or_default(text, |text| AnySetting::Feed.check(text).map(|()| text.to_owned()).map_err(|_| expected()))
@@ -407,6 +425,16 @@ mod tests {
     }
 
     #[test]
+    fn sloppy_sets_or_clears_both_numbers_of_primaries() {
+        for (state, level) in [("on", Some("0")), ("off", None)] {
+            let given = SettingsArgs { sloppy: parse_sloppy(state).ok(), ..SettingsArgs::default() };
+            let expected = ["pr", "pw"].map(|name| (name.to_owned(), level.map(str::to_owned)));
+            assert_eq!(given.changes(), Changes::from(expected));
+        }
+        assert!(parse_sloppy("yes").is_err());
+    }
+
+    #[test]
     fn settings_are_converted_to_the_form_of_the_nodes() {
         let text = |text: &str| Ok(Text(Some(text.to_owned())));
         assert_eq!(
@@ -419,11 +447,10 @@ mod tests {
         let given = SettingsArgs {
             r: Some(Level::One),
             w: Some(Level::Default),
-            pw: None,
             ttl: parse_ttl("1s").ok(),
-            max_siblings: None,
             max_object_size: parse_size("default").ok(),
             feed: parse_feed("on").ok(),
+            ..SettingsArgs::default()
         };
         let expected =
             [("r", Some("one")), ("w", None), ("ttl", Some("1000")), ("max_object_size", None), ("feed", Some("on"))];

@@ -15,7 +15,7 @@ use starling_core::datatype::{DataType, TypedValue};
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::quorum::Level;
 
-use crate::args::{Global, ReadQuorum, RegionQuorum, Ttl, TypeArg, WriteQuorum, parse_ttl};
+use crate::args::{Global, ReadQuorum, RegionQuorum, Sloppy, Ttl, TypeArg, WriteQuorum, parse_ttl};
 use crate::commands::get::{self, GetArgs};
 use crate::commands::key_request::KeyRequest;
 use crate::commands::trace::traced;
@@ -41,7 +41,7 @@ struct ReadArgs {
     request: RequestArgs,
     #[command(flatten)]
     quorum: ReadQuorum,
-    /// Wait until read repair has stored the result on a quorum, so that no later read returns anything older
+    /// Wait until read repair has stored the result on the quorum; the default quorum does this anyway
     #[arg(long)]
     wait_repair: bool,
 }
@@ -52,6 +52,8 @@ struct UpdateArgs {
     request: RequestArgs,
     #[command(flatten)]
     quorum: WriteQuorum,
+    #[command(flatten)]
+    sloppy: Sloppy,
     #[command(flatten)]
     regions: RegionQuorum,
 }
@@ -96,7 +98,7 @@ impl<T: Mergeable> Type<T> {
     /// `changes` begins the update of a key.
     async fn update(
         &self,
-        UpdateArgs { request, quorum: WriteQuorum { w, pw }, regions }: UpdateArgs,
+        UpdateArgs { request, quorum: WriteQuorum { w, pw }, regions, .. }: UpdateArgs,
         RemovalArgs { context, r }: RemovalArgs,
         changes: impl FnOnce(TypedBucket<T>, Bytes) -> TypedUpdate<T>,
         global: &Global,

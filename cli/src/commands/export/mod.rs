@@ -37,7 +37,7 @@ use starling_import::Compression;
 use starling_import::export::{ExportError, Header, Line, Lines, PartialExport, Totals, write_entry};
 use tokio::task::JoinSet;
 
-use crate::args::{BucketArg, Global, ReadQuorum, bytes_parser, parse_duration};
+use crate::args::{AllowIncomplete, BucketArg, Global, ReadQuorum, bytes_parser, parse_duration};
 use crate::commands::other_types;
 use crate::connect::bucket_walk::{Batch, BucketWalk};
 use crate::connect::session::Session;
@@ -61,7 +61,7 @@ Examples:
 Each line has a value, its key, its metadata, and its time of expiry. The export is no snapshot: it has each key as it was when it \
 was read.
 
-The export scans a majority of the replicas. With --r or --pr, or if the bucket's default read quorum is more than a majority, \
+The export scans a majority of the replicas. With --r, --pr or --sloppy, or if the bucket's default read quorum is more than a majority, \
 each key is read by a get, which is slower.
 
 Until the export is complete, its data is in FILE.partial. The same command continues it within an hour of an interruption, and \
@@ -100,6 +100,8 @@ pub struct ExportArgs {
     concurrency: u16,
     #[command(flatten)]
     read: ReadQuorum,
+    #[command(flatten)]
+    incomplete: AllowIncomplete,
     /// The longest time for each read and each page of keys, with retries
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     timeout: Duration,
@@ -210,12 +212,15 @@ async fn export<W: Write>(
     mut sink: Sink<W>,
     writing: impl Fn(&io::Error) -> Failure,
 ) -> Result<Totals, Failure> {
-    let (bucket, ReadQuorum { r, pr }) = (session.bucket(&args.bucket.name()), args.read.clone());
-    let mut walk = BucketWalk::new(bucket.clone(), args.prefix.clone(), after, args.timeout);
+    let bucket = session.bucket(&args.bucket.name());
+    let ReadQuorum { r, pr, .. } = args.read;
+    let mut walk = BucketWalk::new(bucket.clone(), args.prefix.clone(), after, args.timeout, args.incomplete);
     if (r, pr) == (Level::Default, Level::Default) && reads_at_most_a_majority(session, &bucket, args).await? {
         walk = walk.scanning(|scan| scan.values_only().at_once(args.concurrency.into()));
     }
-    while let Some(batch) = walk.next().await.map_err(|error| session.failure(error, Intent::Read))? {
+    while let Some(batch) =
+        walk.next().await.map_err(|error| args.incomplete.offered_in(session.failure(error, Intent::Read)))?
+    {
         if walk.may_be_incomplete() {
             sink.mark_incomplete().map_err(|error| writing(&error))?;
         }

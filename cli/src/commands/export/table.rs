@@ -12,21 +12,25 @@ use std::time::Instant;
 use futures::TryStreamExt as _;
 use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::millis;
-use starling_core::quorum::Level;
 use starling_import::export::Totals;
 use starling_import::write_item;
 
 use super::{ExportArgs, PartialFile, open_locked, partial_path, refuse_terminal, refuse_to_overwrite, warn_if_plain};
 use crate::args::Global;
+use crate::commands::type_checks::refuse;
 use crate::connect::session::Session;
 use crate::connect::table::{describe, prefix};
 use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::export::ExportReport;
 
 pub async fn run(args: &ExportArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    if (args.read.r, args.read.pr) != (Level::Default, Level::Default) {
-        return Err(Failure::usage("--r and --pr do not apply to --type tables, which always reads a majority"));
-    }
+    let bucket_type = args.bucket.name().bucket_type();
+    refuse(bucket_type, &args.read.flags(), "the export of a table always reads a majority")?;
+    refuse(
+        bucket_type,
+        &[("allow-incomplete", args.incomplete.is_set)],
+        "DynamoDB JSON cannot say that items are missing",
+    )?;
     match args.path() {
         Some(path) => export_to_file(args, path, global, out).await?,
         None => export_to_stdout(args, global).await?,

@@ -158,6 +158,10 @@ fn open(
         return Err(Failure::usage(format!("{file} is an export, which keeps its keys and values"))
             .hint("leave out --parts and --field"));
     }
+    if input.may_be_incomplete() && !args.allow_incomplete && !args.verify {
+        return Err(Failure::failed(format!("the export in {file} may be incomplete, so nothing was imported"))
+            .hint("export again when all members of its cluster are up; --allow-incomplete imports it as it is"));
+    }
     Ok(input)
 }
 

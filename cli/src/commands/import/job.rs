@@ -397,7 +397,7 @@ impl Worker {
             // A strict key could take a fixed id for a retry of an earlier import. The condition makes a repetition harmless.
             let put = match self.bucket.name().properties().has_versions() {
                 true => put.if_unchanged(context.clone()),
-                false => put.context(context.clone()).request(request),
+                false => put.context(context.clone()).request_without_receipt(request),
             };
             put.w(w).pw(pw).timeout(self.timeout)
         };

@@ -41,7 +41,7 @@ use starling_core::wall::Lifetime;
 use starling_dynamodb::table::KeySchema;
 use starling_import::{Encoding, Escape, RecordFormat, TypedField, parse_encoding};
 
-use crate::args::{BucketArg, Global, Ttl, WriteQuorum, parse_duration, parse_ttl};
+use crate::args::{BucketArg, Global, Sloppy, Ttl, WriteQuorum, parse_duration, parse_ttl};
 use crate::commands::import::files::Files;
 use crate::commands::import::pipeline::Import;
 use crate::commands::other_types;
@@ -91,7 +91,7 @@ Several JSON or CSV files are checked first, and then imported in the given orde
 A pipe is first copied to a temporary file in TMPDIR.
 
 An export is restored with all siblings and expiry times. Values that are still there do not change. Expired values are left \
-out. --key, --value, --ttl and --replace do not apply.
+out. --key, --value, --ttl and --replace do not apply. An export that may be incomplete needs --allow-incomplete.
 
 An export of counters, sets or maps needs its --type. A key that has another value keeps it, so nothing counts twice. \
 --replace gives such a key the exported value. The same holds for --type strict, which also takes JSON and CSV files.
@@ -173,9 +173,21 @@ pub struct ImportArgs {
     /// With --replace and --verify: replicas that have to answer a read
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
     r: Level,
-    /// How many of them have to be primaries
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
+    /// How many of them have to be primaries [default: the bucket's setting, or all of them]
+    #[arg(
+        long,
+        value_name = "LEVEL",
+        default_value_t,
+        hide_default_value = true,
+        default_value_if("sloppy", "true", "0"),
+        conflicts_with = "sloppy"
+    )]
     pr: Level,
+    #[command(flatten)]
+    sloppy: Sloppy,
+    /// Import an export that says that it may be incomplete
+    #[arg(long)]
+    allow_incomplete: bool,
     /// The longest time for each read and each write, with retries
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     timeout: Duration,
@@ -238,7 +250,7 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
 }
 
 fn check_read_levels(args: &ImportArgs) -> Result<(), Failure> {
-    let asked = args.r != Level::Default || args.pr != Level::Default;
+    let asked = args.r != Level::Default || (args.pr != Level::Default && !args.sloppy.is_set);
     if asked && !args.replace && !args.verify && args.bucket.name().properties().has_siblings() {
         return Err(Failure::usage("--r and --pr are for reads, which only --replace and --verify make"));
     }

@@ -95,7 +95,7 @@ fn after_creation(failure: Failure) -> Failure {
 
 /// The index works even if this count fails.
 async fn count_left_out(bucket: &Bucket, name: &str, out: &Out) -> Option<LeftOut> {
-    let counted = bucket.query(name).left_out().limit(MAX_COUNTED).count().await;
+    let counted = bucket.query(name).left_out().allow_incomplete().limit(MAX_COUNTED).count().await;
     if let Err(error) = &counted
         && error.kind() != ErrorKind::Denied
     {

@@ -11,7 +11,7 @@ use starling_core::name::BucketName;
 use starling_proto::index::NO_SUCH_INDEX;
 
 use super::{NamedIndex, index_failure};
-use crate::args::Global;
+use crate::args::{AllowIncomplete, Global};
 use crate::commands::other_types;
 use crate::commands::paging::{Paging, note_cursor, print_end, print_entries};
 use crate::connect::session::Session;
@@ -65,6 +65,8 @@ pub struct QueryArgs {
     text: bool,
     #[command(flatten)]
     paging: Paging,
+    #[command(flatten)]
+    incomplete: AllowIncomplete,
 }
 
 pub async fn run(args: QueryArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
@@ -137,6 +139,7 @@ impl QueryArgs {
         if self.paging.reverse {
             query = query.reverse();
         }
+        query = self.incomplete.applied_to(query, Query::allow_incomplete);
         query.limit(self.paging.limit.unwrap_or(usize::MAX))
     }
 
@@ -164,7 +167,11 @@ impl QueryArgs {
 
     async fn failure(&self, error: Error, bucket: &BucketName, session: &Session, out: &Out) -> Failure {
         let (is_missing, name) = (error.code() == Some(NO_SUCH_INDEX), self.named.index.as_str());
+        let is_refused_page = error.is_incomplete();
         let failure = index_failure(error, Intent::Read, session);
+        if is_refused_page {
+            return self.incomplete.offered_in(failure);
+        }
         if is_missing && let Some(hint) = other_types::index_hint(bucket, Some(name), session, out).await {
             return failure.hint(hint);
         }

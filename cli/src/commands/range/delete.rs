@@ -7,11 +7,11 @@ use futures::TryStreamExt as _;
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::count;
-use starling_client::range::Entry;
+use starling_client::range::{Entry, Range};
 use starling_client::{ClientError, Delete, Listing, Many};
 
 use super::selection::{Selected, Selection};
-use crate::args::{Global, WriteQuorum};
+use crate::args::{AllowIncomplete, Global, WriteQuorum};
 use crate::commands::delete_all::{MOST_KEYS, check_can_ask, is_undecided, note_failure};
 use crate::output::{FAILED, Failure, Intent, Kind, Out, UNDECIDED};
 use crate::report::delete_all::NotDeleted;
@@ -24,8 +24,8 @@ Examples:
   starling delete-range orders alice --type ordered-strict -y
 
 The options select the same keys as in `starling range`. Each key is deleted as by `starling delete --context`, so the deletion \
-is not atomic. After a failure, the same command continues. The exit code is 4 if the range may be partly deleted, or if \
-unreachable members may hold further keys.";
+is not atomic. After a failure, the same command continues. The exit code is 4 if the range may be partly deleted. If \
+unreachable members may hold further keys, the command deletes the keys that it reaches, and exits with 4.";
 
 /// Delete neighbouring keys of an ordered bucket
 #[derive(Debug, Args)]
@@ -35,6 +35,8 @@ pub struct DeleteRangeArgs {
     pub selection: Selection,
     #[command(flatten)]
     pub write: WriteQuorum,
+    #[command(flatten)]
+    incomplete: AllowIncomplete,
     /// Show the keys, and delete nothing
     #[arg(long)]
     dry_run: bool,
@@ -45,13 +47,17 @@ pub struct DeleteRangeArgs {
 
 pub async fn run(args: DeleteRangeArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     args.selection.check_deletable()?;
-    let (selected, bucket) = (args.selection.open(None, global).await?, args.selection.bucket());
+    let bucket = args.selection.bucket();
+    let mut selected = args.selection.open(None, global).await?;
+    // A deletion removes what it reaches, and fails only at its end.
+    let incomplete = AllowIncomplete { is_set: args.incomplete.is_set || !args.dry_run };
+    selected.range = incomplete.applied_to(selected.range, Range::allow_incomplete);
     selected.session.check_write(&bucket, args.write.w, args.write.pw)?;
     let mut report = DeleteRangeReport::new(NamedBucket::of(&bucket), Blob(args.selection.group.clone()), args.dry_run);
     let proceeds = args.dry_run || args.yes || confirm(&args.selection, &selected, out).await?;
     if proceeds && let Err(failure) = delete_pages(&args, &selected, &mut report).await {
         if !may_have_deleted(&report) {
-            return Err(failure);
+            return Err(incomplete.offered_in(failure));
         }
         out.print(&report)?;
         // The exit code and the hint of a failed read would claim that nothing was done.
@@ -62,7 +68,7 @@ pub async fn run(args: DeleteRangeArgs, global: &Global, out: &Out) -> Result<Ex
     out.print(&report)?;
     warn_if_incomplete(report.may_be_incomplete, if args.dry_run { "the list" } else { "the deletion" }, out);
     if report.failures.is_empty() && report.may_be_incomplete {
-        return Ok(if args.dry_run { ExitCode::SUCCESS } else { UNDECIDED.into() });
+        return Ok(if args.dry_run || args.incomplete.is_set { ExitCode::SUCCESS } else { UNDECIDED.into() });
     }
     if report.failures.is_empty() {
         args.selection.note_end(&selected, report.found, None, out).await;

@@ -9,11 +9,11 @@ use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _};
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
-use starling_client::range::Page;
+use starling_client::range::{Page, Range};
 use starling_dynamodb::table::KeySchema;
 
 pub use self::selection::Selection;
-use crate::args::Global;
+use crate::args::{AllowIncomplete, Global};
 use crate::commands::paging::{Paging, print_end, print_entries};
 use crate::connect::table;
 use crate::output::{Failure, Intent, Out};
@@ -36,18 +36,25 @@ the exact bytes. Each key is read as by `starling get`, but a range is not a sna
 
 /// Read neighbouring keys of an ordered bucket
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_arg("allow_incomplete", |flag| flag.requires("complete")))]
 pub struct RangeArgs {
     #[command(flatten)]
     pub selection: Selection,
     #[command(flatten)]
     paging: Paging,
-    /// Ask every member, and warn if unreachable members may hold further keys
+    /// Also ask the fallbacks that hold sloppy writes, and fail if unreachable members may hold further keys
     #[arg(long)]
     complete: bool,
+    #[command(flatten)]
+    incomplete: AllowIncomplete,
 }
 
 pub async fn run(args: RangeArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+    let printed = print_range(&args, global, out).await;
+    printed.map_err(|failure| if args.complete { args.incomplete.offered_in(failure) } else { failure })
+}
+
+async fn print_range(args: &RangeArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let mut selected = args.selection.open(args.paging.cursor.clone(), global).await?;
     if let Some(limit) = args.paging.limit {
         selected.range = selected.range.limit(limit);
@@ -56,7 +63,7 @@ pub async fn run(args: RangeArgs, global: &Global, out: &Out) -> Result<ExitCode
         selected.range = selected.range.reverse();
     }
     if args.complete {
-        selected.range = selected.range.complete();
+        selected.range = args.incomplete.applied_to(selected.range.complete(), Range::allow_incomplete);
     }
     let (bucket, group) = (NamedBucket::of(&args.selection.bucket()), Blob(args.selection.group.clone()));
     let mut report = RangeReport { bucket, group, entries: Vec::new(), count: 0, next: None, may_be_incomplete: false };

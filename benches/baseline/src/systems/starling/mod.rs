@@ -1,4 +1,4 @@
-//! Nodes of `starling-node`, with default quorums: two of three replicas.
+//! Nodes of `starling-node`, with default quorums: two of three primaries.
 
 mod bank;
 mod contexts;
