@@ -161,7 +161,7 @@ async fn drain(args: &DrainArgs, global: &Global) -> Result<DrainReport, Failure
 
 async fn awaited_members(node: NodeId, session: &AdminSession) -> BTreeSet<NodeId> {
     let Some(layout) = &session.view.layout else { return BTreeSet::new() };
-    let (answers, _) = session.ask_each(session.members(), ask_status).await;
+    let (answers, _) = session.ask_each(session.present_nodes(), ask_status).await;
     let statuses: Vec<NodeStatus> = answers.into_iter().map(|(_, status)| status).collect();
     awaited_before_stop(node, layout, &statuses)
 }
