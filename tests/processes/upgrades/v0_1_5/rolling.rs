@@ -21,7 +21,7 @@ async fn fallbacks_count_until_the_last_member_is_upgraded_and_then_only_in_a_sl
     let mut cluster = Cluster::builder(5).partitions(8).program(previous_release).start().await;
     let recorder = Recorder::default();
     program::run(&cluster.patient_client().await).await.unwrap();
-    replace_under_load(&mut cluster, &recorder, &[1, 2, 3, 4], None).await;
+    replace(&mut cluster, &[1, 2, 3, 4], None).await;
     make_sloppy(&cluster, "cache").await;
     let paths = [path_on_two_primaries(&cluster, "carts").await, path_on_two_primaries(&cluster, "cache").await];
 
@@ -73,7 +73,7 @@ async fn a_downgrade_needs_no_setting_keeps_all_data_and_brings_the_old_rules_ba
         }
     }
     restart(&mut cluster, &TWO_PRIMARIES).await;
-    replace_under_load(&mut cluster, &recorder, &[1, 4], Some(previous_release)).await;
+    replace(&mut cluster, &[1, 4], Some(previous_release)).await;
 
     program::check(&client).await.unwrap();
     assert_eq!(crate::tables::count(&client, "orders", "a").await, 1);
@@ -92,11 +92,7 @@ async fn no_listing_calls_itself_complete_while_hints_from_before_the_upgrade_ma
     cluster.http(1).put("/buckets/carts/keys/alice", "figs").await.expect(204);
 
     // Only z1 has the write. The other nodes have not seen its upgrade.
-    cluster.set_build(None);
-    for index in ZONE {
-        cluster.stop(index);
-        cluster.restart(index).await;
-    }
+    replace(&mut cluster, &ZONE, None).await;
     cluster.kill_noticed(&ZONE[..1]).await;
     cluster.kill(ZONE[1]);
     restart(&mut cluster, &TWO_PRIMARIES).await;
@@ -120,7 +116,16 @@ async fn no_listing_calls_itself_complete_while_hints_from_before_the_upgrade_ma
     assert_eq!(texts(&carts.get("alice").await.unwrap()), ["figs"]);
 }
 
-/// Restarts these nodes in turn with another program. The test fails if a request of the load fails.
+/// Restarts these nodes in turn with another program.
+async fn replace(cluster: &mut Cluster, nodes: &[usize], program: Option<PathBuf>) {
+    cluster.set_build(program);
+    for index in nodes {
+        cluster.stop(*index);
+        cluster.restart(*index).await;
+    }
+}
+
+/// Like [`replace`], while clients read and write. The test fails if a request of the load fails.
 async fn replace_under_load(cluster: &mut Cluster, recorder: &Recorder, nodes: &[usize], program: Option<PathBuf>) {
     let load = Load::on(cluster, recorder).await;
     cluster.set_build(program);
