@@ -172,7 +172,7 @@ async fn an_increment_with_an_unknown_outcome_is_confirmed_and_counts_once() {
     let addition = post(http, &format!("{TAGS}?w=all&sloppy=true"), json!({ "add": "a" })).await;
     assert_eq!(addition.expect_saying(503, "safe to repeat").header(KIND), "outcome_unknown");
 
-    let path = format!("{VIEWS}?w=1&confirm=true&returnbody=true");
+    let path = format!("{VIEWS}?w=1&sloppy=true&confirm=true&returnbody=true");
     let confirm = async |id: &str| http.send("POST", &path, &[("Idempotency-Key", id)], "5").await;
     assert_eq!(confirm("never sent").await.expect(409).header(KIND), "unconfirmed");
     assert_eq!(confirm(unknown.header("Idempotency-Key")).await.expect(200).json()["value"], 5);

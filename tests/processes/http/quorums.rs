@@ -35,9 +35,10 @@ async fn without_a_majority_of_primaries_only_sloppy_requests_succeed() {
     assert_eq!(bulk["results"][0]["error"]["kind"], "too_few_primaries");
 
     let sloppy = format!("{ALICE}?sloppy=true");
-    http.get(&sloppy).await.expect(404);
-    http.send("PUT", &sloppy, &[("If-None-Match", "*")], "figs").await.expect(204);
+    http.put(&sloppy, "figs").await.expect(204);
+    http.send("PUT", &sloppy, &[("If-None-Match", "*")], "no").await.expect(412);
     let read = http.get(&sloppy).await.expect(200);
+    assert_eq!(read.text(), "figs", "the refused write has left no sibling");
     let only_pw = format!("{ALICE}?pw=0&returnbody=true");
     let replaced = http.send("PUT", &only_pw, &[("If-Match", read.header("ETag"))], "milk").await.expect(200);
     assert_eq!(replaced.text(), "milk");
