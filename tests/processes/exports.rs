@@ -141,6 +141,9 @@ async fn a_listing_is_complete_or_refused_while_a_fallback_with_hints_restarts()
     let has_these_primaries =
         |key: &String| BTreeSet::from_iter(cluster.primaries(&client, "carts", key)) == BTreeSet::from([2, 3, 4]);
     let keys: Vec<String> = (0..).map(|n| format!("k{n:05}")).filter(has_these_primaries).take(20).collect();
+    for index in 1..=4 {
+        Starling::of_node(&cluster, index).json(0, &["bucket", "set", "carts", "--sloppy", "on"]);
+    }
     for index in [3, 4] {
         cluster.kill(index);
         cluster.wait_noticed_dead(index).await;

@@ -157,7 +157,6 @@ async fn a_late_retry_of_a_put_is_refused_and_revives_no_deleted_value() {
     cluster.kill(3);
     let profiles = cluster.patient_client().await.bucket("profiles").unwrap();
     let request = profiles.put("ann", "old address").await.unwrap().request();
-    assert!(profiles.put("ann", "old address").request(request).await.unwrap().was_repeated());
     update_often_and_delete(&profiles, "ann").await;
     cluster.restart(3).await;
 

@@ -42,7 +42,7 @@ async fn a_write_without_two_primaries_is_refused_before_anything_is_stored() {
     let Outage { cluster, client, down } = &outage;
     let refused = client.bucket("carts").unwrap().put(KEY, "figs").send().await.unwrap_err();
     assert_eq!((refused.kind(), refused.code()), (ErrorKind::Unavailable, Some(TOO_FEW_PRIMARIES)), "{refused}");
-    let error = Starling::of(cluster).error(4, &["put", "carts", KEY, "figs"]);
+    let error = Starling::of(cluster).error(5, &["put", "carts", KEY, "figs"]);
     let message = text(&error["message"]);
     assert!(down.iter().all(|index| message.contains(&format!("n{index}"))) && message.contains("sloppy"), "{error}");
 
