@@ -51,10 +51,12 @@ async fn drain_lists_undelivered_hints_and_they_are_delivered_after_a_restart() 
         carts.put(format!("k{key}"), "v").w(level("all")).pw(level("quorum")).await.unwrap();
     }
     let hints = starling.json(0, &["node", "hints"]);
-    let for_n5 = list(&hints["hints"]).iter().find(|hints| hints["target"] == "n5").unwrap();
+    // Any holder outside the zone of n5 shares partitions with n5, so its stop is not safe.
+    let for_n5 = list(&hints["hints"]).iter().find(|hints| hints["target"] == "n5" && hints["node"] != "n2").unwrap();
     let holder = for_n5["node"].as_str().unwrap().to_owned();
-    let drained = starling.json(0, &["node", "drain", &holder]);
-    assert_eq!((&drained["safe_to_stop"], list(&drained["keeps"]).len()), (&true.into(), 1), "{drained}");
+    let drained = starling.json(1, &["node", "drain", &holder, "--timeout", "1s"]);
+    assert_eq!(list(&drained["waits_for"]), ["n5"], "{drained}");
+    assert_eq!(list(&drained["keeps"]).len(), 1, "{drained}");
     let hint = &drained["keeps"][0];
     assert_eq!((&hint["target"], &hint["alive"]), (&"n5".into(), &false.into()));
     let index: usize = holder.trim_start_matches('n').parse().unwrap();

@@ -23,12 +23,12 @@ async fn local_up_puts_a_lasting_delay_between_the_zones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_command_that_doctor_advises_makes_plain_writes_wait_for_two_zones() {
+async fn plain_writes_wait_for_two_zones_and_doctor_names_a_bucket_whose_writes_do_not() {
     let cluster = stretched(Cluster::builder(3), "20ms", &PATIENT_NODES).await;
-    until_doctor_says(&cluster, 3, "`starling bucket set BUCKET --pw quorum`").await;
     let starling = Starling::of(&cluster);
     assert_eq!(starling.run(&["bucket", "set", "carts", "--pw", "4"]).code, Some(2));
-    starling.json(0, &["bucket", "set", "carts", "--pw", "quorum"]);
+    starling.json(0, &["bucket", "set", "cache", "--w", "one"]);
+    until_doctor_says(&cluster, 3, "bucket cache has a write quorum below a majority").await;
     let stored = cluster.patient_client().await.bucket("carts").unwrap().put("alice", "figs").await.unwrap();
     assert_eq!(stored.quorum().primaries(), 2);
 }
