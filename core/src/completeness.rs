@@ -104,6 +104,12 @@ impl<'a> WriteQuorums<'a> {
         (!promised.quorums.is_empty()).then_some(promised)
     }
 
+    /// Whether some buckets promise complete pages, and a majority of the primaries has all their acknowledged writes.
+    pub fn primaries_suffice(&self) -> bool {
+        let mut promised = self.quorums.iter().filter(|bucket| !bucket.is_weak).peekable();
+        promised.peek().is_some() && promised.all(|bucket| bucket.quorum.has_majority_of(bucket.copies))
+    }
+
     /// Whether these members could have acknowledged a write that the read has missed.
     ///
     /// The read must have reached a majority of the primaries of each partition. So only a minority of a partition's

@@ -286,6 +286,18 @@ fn a_page_with_a_zone_down_is_complete_by_default_and_refused_while_old_hints_ma
 }
 
 #[test]
+fn by_default_a_holder_of_hints_is_asked_but_fails_no_page() {
+    for kind in [Kind::Scan, Kind::Query] {
+        for behaviour in [REFUSES, SILENT] {
+            let world = World::with(&[(3, behaviour)]);
+            let run = World { holders: vec![3], upgrade: Some(QuorumUpgrade::Ended), ..world }.run(kind);
+            assert_eq!(run.calls()[0], (0, 3));
+            assert_eq!(run.result, Ok(false));
+        }
+    }
+}
+
+#[test]
 fn a_delete_gets_outlines_although_its_best_primary_fails() {
     let run = World::with(&[(0, REFUSES)]).run(Kind::Delete);
     assert!(run.asked.iter().any(|(_, node, ask)| ask.is_source && run.answered.contains_key(node)));

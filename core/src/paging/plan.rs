@@ -38,8 +38,8 @@ pub enum Reach<'a> {
     Quorum { needed: usize, group: &'a ObjectKey },
     /// A complete range, such as that of a delete: all members, of which `needed` primaries must answer.
     AllMembers { needed: usize },
-    /// A listing or a scan: all primaries, of which a majority must answer. A primary counts only together with the holders
-    /// of its hints. Pings tell whether the other members are reachable.
+    /// A listing or a scan: all primaries, of which a majority must answer. The holders of hints are asked too
+    /// ([`Plan::hints`]). Pings tell whether the other members are reachable.
     Listing,
     /// A query: like a listing, but it asks no more primaries than it needs, and sends no pings.
     Query,
@@ -216,9 +216,11 @@ impl<'a> Plan<'a> {
     }
 
     /// The holders of hints that must answer before this primary counts. A holder that is joining or leaving is not
-    /// required, and affects only the warning.
+    /// required, and affects only the warning. With the default quorums no holder is required, so a holder that has just
+    /// died fails no page.
     pub(super) fn required_holders(&self, primary: NodeId) -> impl Iterator<Item = NodeId> {
-        let are_required = matches!(self.scope.reach, Reach::Listing | Reach::Query);
+        let are_required = matches!(self.scope.reach, Reach::Listing | Reach::Query)
+            && !self.scope.quorums.as_ref().is_some_and(WriteQuorums::primaries_suffice);
         let holders = self.hints.get(&primary).filter(|_| are_required).into_iter().flatten().copied();
         holders.filter(|holder| self.scope.ring.read().member(*holder).is_some())
     }

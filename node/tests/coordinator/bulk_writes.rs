@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::clock::{ms, settle, timed};
 use crate::conditions::if_absent;
 use crate::mock_peer::{Call, SILENT};
-use crate::test_node::{TestNode, delete, object, put};
+use crate::test_node::{TestNode, delete, object, put, sloppy};
 
 fn puts(keys: &[ObjectKey]) -> Vec<PutRequest> {
     keys.iter().map(|key| put(key, "apples")).collect()
@@ -113,7 +113,8 @@ async fn a_slow_replica_of_a_bulk_write_causes_no_hedge_and_a_silent_one_gets_hi
 async fn fallbacks_replace_a_silent_replica_of_a_bulk_write_before_a_short_deadline() {
     let node = TestNode::start().await;
     node.own_key().primaries[0].script().delay = SILENT;
-    let written = node.coordinator().put_many(node.request_within(ms(1000)), to_all(&node.keys(30, true))).await;
+    let puts = to_all(&node.keys(30, true)).into_iter().map(sloppy).collect();
+    let written = node.coordinator().put_many(node.request_within(ms(1000)), puts).await;
     assert!(written.unwrap().iter().all(Result::is_ok));
 }
 

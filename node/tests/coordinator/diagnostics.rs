@@ -11,14 +11,14 @@ use starling_proto::trace::Trace;
 
 use crate::clock::{ms, settle, timed};
 use crate::mock_peer::SILENT;
-use crate::test_node::{Placed, TestNode, object, put};
+use crate::test_node::{Placed, TestNode, object, put, sloppy};
 
 #[tokio::test(start_paused = true)]
 async fn a_drained_node_takes_no_requests_and_reports_the_hints_that_it_holds() {
     let node = TestNode::start().await;
     let Placed { key, primaries, .. } = node.foreign_key();
     primaries.iter().for_each(|peer| node.link(peer).disconnect());
-    node.write(put(&key, "apples")).await.unwrap();
+    node.write(sloppy(put(&key, "apples"))).await.unwrap();
     let status = node.coordinator().drain(true);
     assert!(status.hints.contains(&UndeliveredHints { target: primaries[0].id, count: 1, alive: true }));
     assert!(node.coordinator().request(Trace::random(), deadline_in(ms(100))).is_err());

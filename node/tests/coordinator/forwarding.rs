@@ -9,7 +9,7 @@ use starling_proto::data::{Effect, OtherError, RequestError};
 use crate::clock::{ms, timed};
 use crate::conditions::if_absent;
 use crate::mock_peer::{Call, SILENT, freeze};
-use crate::test_node::{Placed, TestNode, delete, put};
+use crate::test_node::{Placed, TestNode, delete, put, sloppy};
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_no_primary_forwards_a_write_to_the_first_primary_that_takes_it() {
@@ -59,11 +59,11 @@ async fn the_delete_of_a_typed_key_waits_for_a_slow_primary() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_coordinates_a_write_itself_if_no_primary_can_be_reached() {
+async fn a_node_coordinates_a_sloppy_write_itself_if_no_primary_can_be_reached() {
     let node = TestNode::start().await;
     let Placed { key, primaries, .. } = node.foreign_key();
     primaries.iter().for_each(|peer| node.link(peer).disconnect());
-    assert_eq!(node.write(put(&key, "apples")).await.unwrap().acknowledged.fallbacks, 2);
+    assert_eq!(node.write(sloppy(put(&key, "apples"))).await.unwrap().acknowledged.fallbacks, 2);
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@ use starling_core::datatype::{ONLY_FIELD, Update, UpdateAttempt};
 use starling_core::ids::RequestId;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::Value;
+use starling_core::quorum::Level;
 use starling_core::request::RING_SIZE;
 use starling_core::wall::WallTime;
 use starling_proto::data::{PutRequest, RequestError};
@@ -92,7 +93,8 @@ async fn a_coordinator_that_has_missed_all_writes_judges_a_retry_on_a_majority_o
     assert_eq!(node.own_copy(&retry.key), None);
     primaries[0].hold(&retry.key, &forgetful);
     primaries[0].script().delay = ms(1);
-    assert_eq!(kind_of(node.write(retry).await), REQUEST_FORGOTTEN);
+    let with_a_fallback = PutRequest { w: Level::All, pw: Level::Quorum, ..retry };
+    assert_eq!(kind_of(node.write(with_a_fallback).await), REQUEST_FORGOTTEN);
 }
 
 #[tokio::test(start_paused = true)]

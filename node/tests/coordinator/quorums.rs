@@ -1,11 +1,10 @@
 //! Quorums count primaries, unless a request is sloppy.
 
-use starling_core::quorum::Level;
-use starling_proto::data::{PutRequest, RequestError, TOO_FEW_PRIMARIES};
+use starling_proto::data::{RequestError, TOO_FEW_PRIMARIES};
 
 use crate::clock::{ms, settle, timed};
 use crate::mock_peer::{Call, SILENT};
-use crate::test_node::{Placed, TestNode, get, kind_of, object, put};
+use crate::test_node::{Placed, TestNode, get, kind_of, object, put, sloppy};
 
 #[tokio::test(start_paused = true)]
 async fn fallbacks_take_the_copies_of_silent_primaries_but_count_only_for_a_sloppy_write() {
@@ -15,7 +14,7 @@ async fn fallbacks_take_the_copies_of_silent_primaries_but_count_only_for_a_slop
     assert!(matches!(node.write(put(&key, "apples")).await, Err(RequestError::WriteOutcomeUnknown { .. })));
     settle().await;
     assert!(fallbacks.iter().all(|fallback| fallback.copy_of(&key).is_some()));
-    node.write(PutRequest { pw: Level::SLOPPY, ..put(&key, "pears") }).await.unwrap();
+    node.write(sloppy(put(&key, "pears"))).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -53,6 +52,7 @@ async fn a_get_fails_if_no_majority_can_store_its_result_but_the_read_of_a_write
     let Placed { key, primaries, .. } = node.own_key();
     node.hold(&key, &object("apples")).await;
     primaries.iter().for_each(|peer| peer.script().refused_keys = [key.clone()].into());
+    primaries.iter().for_each(|peer| peer.script().delay = ms(1));
     assert!(matches!(node.read(get(&key)).await, Err(RequestError::ReadQuorumNotMet { .. })));
     assert!(node.coordinator().read_for_write(node.request(), get(&key)).await.is_ok());
 }

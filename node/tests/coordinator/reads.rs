@@ -169,7 +169,8 @@ async fn a_fallback_is_asked_in_place_of_a_slow_primary() {
     let Placed { key, primaries, fallbacks } = node.foreign_key();
     fallbacks[0].hold(&key, &object("apples"));
     primaries[1..].iter().for_each(|peer| peer.script().delay = SILENT);
-    assert_eq!(timed(node.values(&key)).await, (vec!["apples".to_owned()], 250));
+    let (found, took) = timed(node.read(GetRequest { pr: Level::SLOPPY, ..get(&key) })).await;
+    assert_eq!((&found.unwrap().siblings[0].value[..], took), (&b"apples"[..], 250));
     assert_eq!(node.counter("hedges"), 2);
 }
 
@@ -245,13 +246,13 @@ async fn a_new_primary_is_not_asked_again_as_a_fallback() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_waits_for_its_repair_only_if_it_is_asked_to() {
+async fn a_sloppy_read_waits_for_its_repair_only_if_it_is_asked_to() {
     for (wait_for_repair, wait) in [(false, 10), (true, 20)] {
         let node = TestNode::start().await;
         let Placed { key, primaries, .. } = node.foreign_key();
         primaries[0].hold(&key, &object("apples"));
         primaries[1..].iter().for_each(|peer| peer.script().delay = ms(10));
-        assert_eq!(timed(node.read(GetRequest { wait_for_repair, ..get(&key) })).await.1, wait);
+        assert_eq!(timed(node.read(GetRequest { wait_for_repair, pr: Level::SLOPPY, ..get(&key) })).await.1, wait);
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use crate::clock::{ms, settle, timed};
 use crate::listings::keys;
 use crate::mock_peer::{Call, SILENT};
-use crate::test_node::{OWN, TestNode, get, object, put};
+use crate::test_node::{OWN, TestNode, get, object, put, sloppy};
 
 async fn behind_its_peers() -> TestNode {
     let node = TestNode::start().await;
@@ -121,7 +121,7 @@ async fn a_write_is_offered_to_the_primaries_again_under_a_newer_ring() {
     let (request, placed) = (node.request(), node.foreign_key());
     placed.primaries.iter().for_each(|peer| peer.script().refusal = Some(Refusal::Stopping));
     node.begin_ring_change().await;
-    let write = PutRequest { w: Level::One, ..put(&placed.key, "apples") };
+    let write = PutRequest { w: Level::One, ..sloppy(put(&placed.key, "apples")) };
     node.coordinator().put(request, write, None).await.unwrap();
     assert_eq!(node.calls(Call::Forward), 6);
 }

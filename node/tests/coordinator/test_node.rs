@@ -19,6 +19,7 @@ use starling_core::kind::ValueKind;
 use starling_core::layout::{BucketRules, FirstLayout, Layout, Member};
 use starling_core::name::ObjectKey;
 use starling_core::object::{CausalContext, Object, SiblingMode, Value};
+use starling_core::quorum::Level;
 use starling_core::quorum::ReplicaCount;
 use starling_core::report::Role;
 use starling_core::ring::{LogDecree, Ring};
@@ -290,6 +291,10 @@ pub fn get(key: &ObjectKey) -> GetRequest {
 
 pub fn put(key: &ObjectKey, value: &str) -> PutRequest {
     PutRequest { value: live(value), ..delete(key) }
+}
+
+pub fn sloppy(put: PutRequest) -> PutRequest {
+    PutRequest { pw: Level::SLOPPY, ..put }
 }
 
 pub fn delete(key: &ObjectKey) -> PutRequest {

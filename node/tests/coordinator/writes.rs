@@ -8,7 +8,7 @@ use starling_proto::data::{PutRequest, RequestError};
 
 use crate::clock::{ms, settle, timed};
 use crate::mock_peer::{Call, SILENT};
-use crate::test_node::{Placed, TestNode, delete, get, key, put};
+use crate::test_node::{Placed, TestNode, delete, get, key, put, sloppy};
 
 #[tokio::test(start_paused = true)]
 async fn a_write_is_answered_at_its_quorum_and_stays_admitted_until_the_last_replica_has_it() {
@@ -49,7 +49,7 @@ async fn a_fallback_replaces_a_primary_at_once_if_it_is_known_to_be_down_and_els
             "breaker" => node.open_breaker(&primaries[0]).await,
             _ => {}
         }
-        let (written, took) = timed(node.write(PutRequest { w: Level::All, ..put(&key, "apples") })).await;
+        let (written, took) = timed(node.write(PutRequest { w: Level::All, ..sloppy(put(&key, "apples")) })).await;
         assert_eq!((written.unwrap().acknowledged.fallbacks, took), (1, wait), "{known_by}");
         assert_eq!((fallbacks[0].copy_of(&key), node.counter("hedges")), (node.own_copy(&key), hedges));
     }
@@ -70,7 +70,7 @@ async fn requests_wait_for_slow_replicas_once_the_budget_for_hedges_is_spent() {
     let node = TestNode::start().await;
     let Placed { key, primaries, .. } = node.own_key();
     primaries[0].script().delay = ms(1000);
-    let write = || timed(node.write(PutRequest { w: Level::All, ..put(&key, "apples") }));
+    let write = || timed(node.write(PutRequest { w: Level::All, ..sloppy(put(&key, "apples")) }));
     assert!(join_all((0..120).map(|_| write())).await.iter().all(|(_, took)| *took == 250));
     assert_eq!(write().await.1, 1000);
     assert_eq!(timed(node.read(get(&key))).await.1, 377, "a peer that answers no read at all is silent");

@@ -13,7 +13,7 @@ use crate::services::coordinator::{Coordinator, Request};
 
 impl Coordinator {
     /// [`Mutation::remembered_since`](starling_core::coordinate::Mutation::remembered_since) for this attempt.
-    pub(super) fn remembered_since(&self, put: &PutRequest, now: WallTime) -> Option<WallTime> {
+    pub(crate) fn remembered_since(&self, put: &PutRequest, now: WallTime) -> Option<WallTime> {
         let is_judged = put.is_marked() && put.request_id.date().is_some() && self.cluster.has_primary_quorums();
         is_judged.then(|| now.before(self.cluster.config.reap_after))
     }
@@ -33,7 +33,9 @@ impl Coordinator {
         request: &Request,
         put: &PutRequest,
     ) -> Result<(), RequestError> {
-        if self.write_quorum(request, put)?.is_sloppy() || fault::is_on(Fault::JudgeRetryOnOwnCopy) {
+        let quorum = self.write_quorum(request, put)?;
+        let needs_majority = quorum.has_majority_of(request.ring.read().replicas_of(put.key.bucket()));
+        if (quorum.is_sloppy() && !needs_majority) || fault::is_on(Fault::JudgeRetryOnOwnCopy) {
             return Ok(());
         }
         let get = GetRequest { r: Level::Quorum, pr: Level::Quorum, ..GetRequest::new(put.key.clone()) };
