@@ -14,10 +14,11 @@ export function showSloppyChoice(route) {
 }
 
 /**
- * The parameters that state the user's choice.
+ * The parameters that state the user's choice. A fallback without a copy does not count towards a read, and the
+ * dashboard's puts and deletes read first. So they need `r=one` to work with a single primary.
  * @param {Bucket} bucket
  */
-export const quorumOf = (bucket) => (checkbox.checked && hasFallbacks(bucket) ? { sloppy: true } : {});
+export const quorumOf = (bucket) => (checkbox.checked && hasFallbacks(bucket) ? { sloppy: true, r: "one" } : {});
 
 /**
  * Strict keys, locks and items always need a majority of their primaries.
