@@ -24,7 +24,7 @@ const EXAMPLES: &str = "\
 Examples:
   starling get carts alice                 the value, or all siblings
   starling get carts alice --r all --explain
-  starling get carts alice --sloppy        even without a majority of the primaries
+  starling get carts alice --sloppy        even if most primaries are down
   starling get carts alice --trace         each step on each node, with its time
   starling get images logo --raw > logo.png
   starling get carts alice --replica n2    the copy on n2

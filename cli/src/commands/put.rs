@@ -27,7 +27,7 @@ Examples:
   date | starling put log last -           read the value from standard input
   starling put carts alice '4 apples' --resolve
   starling put carts alice '4 apples' --context AQIDBA
-  starling put carts alice pears --sloppy  even without a majority of the primaries
+  starling put carts alice pears --sloppy  even if most primaries are down
   starling put sessions alice 'logged in' --ttl 30m
   starling put sessions alice 'still there' --resolve --keep-ttl
   starling put names alice 'user 17' --if-absent

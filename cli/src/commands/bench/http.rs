@@ -198,6 +198,7 @@ impl HttpClient {
         let kind = match response.headers().get("x-starling-error").map(|kind| kind.as_bytes()) {
             None | Some(b"not_found") => return Ok(Answer(response)),
             Some(b"quorum_not_met") => Kind::QuorumNotMet,
+            Some(b"too_few_primaries") => Kind::TooFewPrimaries,
             Some(b"outcome_unknown") => Kind::OutcomeUnknown,
             Some(b"unavailable" | b"overloaded") => Kind::Unreachable,
             Some(b"internal") => Kind::Internal,
