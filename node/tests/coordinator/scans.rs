@@ -63,7 +63,7 @@ async fn a_primary_that_answers_pings_but_sends_no_keys_counts_towards_the_warni
     primaries[0].script().refusal = Some(Refusal::Overloaded);
     assert!(!scan(&node, only).await.options.may_be_incomplete, "a majority has every write of the default quorum");
     let sloppy = [("pw".to_owned(), Some("0".to_owned()))].into();
-    node.node.cluster.store.change(move |store| Ok(store.set(key.bucket(), &sloppy, NOON))).await.unwrap().unwrap();
+    node.node.cluster.store.change(move |store| store.set(key.bucket(), &sloppy, NOON)).await.unwrap();
     primaries[0].script().refusal = None;
     assert!(!scan(&node, only).await.options.may_be_incomplete);
     primaries[0].script().refusal = Some(Refusal::Overloaded);
