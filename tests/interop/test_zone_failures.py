@@ -53,8 +53,8 @@ def failure(cluster, kind, nodes):
 
 
 def reaches_all_primaries(url):
-    reads = (httpx.get(f"{url}/v1/object?bucket=b&key={key}&r=all", timeout=WAIT_LIMIT) for key in range(20))
-    return all(read.status_code == 404 for read in reads)
+    with httpx.Client(timeout=WAIT_LIMIT) as http:
+        return all(http.get(f"{url}/v1/object?bucket=b&key={key}&r=all").status_code == 404 for key in range(20))
 
 
 def run_python(urls, name, rounds, stop):
@@ -139,7 +139,8 @@ def test_without_two_zones_only_a_sloppy_request_succeeds(cluster, zones):
                 carts.get("ann")
             with pytest.raises(QuorumNotMet):
                 list(carts.keys())
-            carts.update("ann", lambda _: "figs", sloppy=True)
+            carts.put("ann", "fig", sloppy=True)
+            carts.update("ann", lambda value: value + b"s", sloppy=True)
             assert carts.get("ann", sloppy=True).text == "figs"
             assert client.counters("views").add("home", sloppy=True).value == 1
         eventually("the write is handed off", lambda: carts.get("ann").text == "figs")

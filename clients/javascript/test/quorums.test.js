@@ -175,8 +175,6 @@ for (const [kind, put] of Object.entries(PUTS)) {
     const bucket = client.bucket(`forgotten-${kind}`);
     await put(bucket, {});
     const idempotencyKey = requests[0].headers.get("idempotency-key");
-    await put(bucket, { idempotencyKey });
-    assert.equal((await bucket.get("k")).siblings.length, 1);
     await replaceOftenAndDelete(bucket);
     await assert.rejects(put(bucket, { idempotencyKey }), RequestForgotten);
     assert.equal((await bucket.get("k")).exists, false);

@@ -221,14 +221,14 @@ def test_a_repetition_that_the_key_has_forgotten_is_refused(recorded, name, put)
     bucket = client.bucket(name)
     put(bucket)
     key = requests[0].headers["idempotency-key"]
-    put(bucket, idempotency_key=key)
-    assert len(bucket.get("k").siblings) == 1
     replace_often_and_delete(bucket)
     with pytest.raises(RequestForgotten):
         put(bucket, idempotency_key=key)
     assert not bucket.get("k").exists
-    put(bucket, idempotency_key=new_idempotency_key())
-    assert bucket.get("k").text == "old"
+    key = new_idempotency_key()
+    put(bucket, idempotency_key=key)
+    put(bucket, idempotency_key=key)
+    assert [sibling.text for sibling in bucket.get("k").siblings] == ["old"]
 
 
 @pytest.mark.parametrize("put", [put_one, put_in_bulk])
