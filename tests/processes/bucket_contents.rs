@@ -110,7 +110,7 @@ async fn a_drop_that_may_have_missed_keys_says_so_and_keeps_the_settings() {
     // Of four nodes in three zones, n1 and n4 share a zone.
     let mut cluster = Cluster::start(4).await;
     let cli = Cli(Starling::of_node(&cluster, 2));
-    cli.json(0, "bucket set carts --max-siblings 9");
+    cli.json(0, "bucket set carts --max-siblings 9 --sloppy on");
     cluster.patient_client().await.bucket("carts").unwrap().put("k", "v").w(level("all")).await.unwrap();
     for node in [1, 4] {
         cluster.kill(node);
@@ -126,7 +126,7 @@ async fn a_drop_that_may_have_missed_keys_says_so_and_keeps_the_settings() {
         let output = cli.0.run(&["bucket", "drop", "carts", "-y", "-o", "json"]);
         if output.code == Some(0) { Ok(output.json()["settings"].take()) } else { Err(output.stderr) }
     });
-    assert_eq!(settings.await, json!(["max_siblings"]));
+    assert_eq!(settings.await, json!(["max_siblings", "pr", "pw"]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -131,7 +131,7 @@ async fn the_status_shows_hints_and_dead_nodes_while_a_majority_is_down() {
         cluster.wait_noticed_dead(index).await;
     }
     for n in 0..50 {
-        carts.put(format!("k{n}"), "apples").w(level("2")).await.unwrap();
+        carts.put(format!("k{n}"), "apples").w(level("2")).sloppy().await.unwrap();
     }
     let targets_of_hints = |status: &Value| {
         list(&status["kept"]).iter().map(|hints| text(&hints["target"]).to_owned()).collect::<Vec<_>>()

@@ -10,6 +10,7 @@ use starling_client::{Client, ControlClient};
 use starling_core::change::Change;
 use starling_core::ids::ClusterId;
 use starling_core::layout::LayoutVersion;
+use starling_core::quorum::Level;
 use starling_proto::control::ForceRemove;
 use starling_tests::{
     Bucket, Cluster, Recorder, Starling, blocking, eventually, level, list, short_or_soak, text, texts,
@@ -270,7 +271,7 @@ async fn a_forced_removal_is_refused_while_a_majority_is_alive() {
 
 async fn write(bucket: &Bucket, prefix: &str, count: usize) {
     for n in 0..count {
-        bucket.put(format!("{prefix}{n}"), prefix.to_owned()).await.unwrap();
+        bucket.put(format!("{prefix}{n}"), prefix.to_owned()).pw(Level::SLOPPY).await.unwrap();
     }
 }
 
@@ -308,7 +309,7 @@ async fn removed_nodes_that_have_changed_their_own_layout_stay_a_separate_cluste
         })
         .await;
     }
-    there.put("there", "theirs").await.unwrap();
+    there.put("there", "theirs").sloppy().await.unwrap();
     write(&here, "later", keys).await;
 
     cluster.heal();

@@ -139,9 +139,11 @@ async fn a_hedge_in_a_frozen_node_does_no_harm_after_the_write_was_repeated_at_t
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_attempt_that_only_its_coordinator_has_synced_returns_only_without_a_receipt() {
-    for (is_marked, siblings) in [("true", 1), ("false", 2)] {
+    // A user's own key gets a receipt even without the mark. These digits are a key that an older client has made.
+    let generated = "0123456789abcdef0123456789abcdef";
+    for (key, is_marked, siblings) in [(generated, "true", 1), (generated, "false", 2), ("order-17", "false", 1)] {
         let mut cluster = Cluster::start_with_relay(3).await;
-        let (id, mark) = (("Idempotency-Key", "order-17"), ("X-Starling-Retry", is_marked));
+        let (id, mark) = (("Idempotency-Key", key), ("X-Starling-Retry", is_marked));
         cluster.cut(&[1]);
         cluster.http(1).send("PUT", &format!("{ALICE}?w=1"), &[id], "figs").await.expect(204);
         cluster.kill(1);

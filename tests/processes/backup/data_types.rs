@@ -69,15 +69,15 @@ async fn an_import_and_a_restore_that_retry_an_unknown_write_add_a_counter_once(
     let mut cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
     let (starling, client) = (Starling::of(&cluster), cluster.patient_client().await);
     let target = Target::new(&starling, "backups");
-    run(&starling, "bucket set views --type counters --w all");
+    run(&starling, "bucket set views --type counters --w all --pw quorum");
     run(&starling, "counters add views home 5 --w all");
     target.create(&[]);
     let file = starling.file("views.jsonl", &starling.run(&["export", "views", "--type", "counters"]).text());
-    let import = vec!["import", "imported", &file, "--type", "counters", "--w", "all", "--replace"];
+    let import = vec!["import", "imported", &file, "--type", "counters", "--w", "all", "--pw", "quorum", "--replace"];
     let restore = target.restore_args(&["--into", "restored", "--replace"]);
 
     // Two nodes store each attempt. But it needs three, so its outcome is unknown until the third node is back. The restore
-    // takes this `w` from the bucket's settings in the backup. A command may give up first, which must not change the sum.
+    // takes this quorum from the bucket's settings in the backup. A command may give up first, which must not change the sum.
     for (command, bucket) in [(import, "imported"), (restore, "restored")] {
         cluster.kill(3);
         cluster.wait_noticed_dead(3).await;

@@ -33,7 +33,7 @@ fn run_script(starling: &Starling, local: &Local, lines: &[(&str, i32)]) -> Stri
 /// another.
 fn command_of(line: &str) -> Option<(&str, i32)> {
     let line = line.strip_prefix("    ")?;
-    let is_command = ["starling ", "for n ", "printf ", "certs=", "curl "].iter().any(|start| line.starts_with(start));
+    let is_command = ["starling ", "sleep ", "printf ", "certs=", "curl "].iter().any(|start| line.starts_with(start));
     let named = line.split_once("exit code ").map(|(_, code)| code.parse().unwrap());
     is_command.then_some((line, named.unwrap_or(0)))
 }
