@@ -78,6 +78,7 @@ pub fn write(n: u64, value: Bytes) -> Mutation {
         typed: None,
         exceeds_limits: false,
         is_retry: false,
+        remembered_since: None,
         receipt_only: false,
         fresh_birth: Birth(0x1234_5678_9abc_def0 ^ n),
     }
@@ -123,6 +124,7 @@ pub fn put_plan() -> PutPlan {
             quorum: Quorum::of_write(Level::Default, Level::Default, ReplicaCount::DEFAULT)
                 .expect("the default levels are possible"),
         }],
+        judges: None,
         deadline: Duration::from_secs(1),
         give_up_after: Duration::from_secs(5),
     }

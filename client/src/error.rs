@@ -66,8 +66,8 @@ pub enum ErrorKind {
     Internal,
     /// The changes after a cursor of the feed are no longer known. Watch again with a scan.
     CursorExpired,
-    /// An increment has counted once or not at all. Repeating it with its request id only confirms it. A new increment
-    /// may count twice.
+    /// An increment has counted once or not at all. Repeating it with the dated id that the client has made only
+    /// confirms it. Any other repetition may count twice.
     IncrementUnknown,
     /// The sum of an addition would be outside its bounds.
     OutOfBounds,

@@ -52,5 +52,5 @@ pub fn agreed(object: Option<Object>, replies: Vec<PrimaryReply>, quorum: Quorum
         repair: Repair::NotNeeded,
     };
     let replicas = replies.into_iter().map(report).collect();
-    Some(Answer { met: true, object: object.unwrap_or_default(), counted, replicas, too_late: Vec::new() })
+    Some(Answer { met: true, object: object.unwrap_or_default(), counted, replicas, left_out: Vec::new() })
 }

@@ -93,7 +93,9 @@ impl ConditionClaim {
     pub fn is_unopposed_in(&self, copy: &Object) -> bool {
         let is_known = |sibling: &Sibling| sibling.request == self.request || self.checked.covers(&sibling.dot);
         let unchecked = copy.clock().entries().filter(|(history, counter)| *counter > self.checked.counter(history));
-        copy.siblings().iter().all(is_known) || unchecked.count() == 1
+        // The copy has the write, whose dot is unchecked. So a single unchecked history is the write's own.
+        let has_only_successors = unchecked.count() == 1;
+        copy.siblings().iter().all(is_known) || has_only_successors
     }
 }
 

@@ -17,6 +17,8 @@
 //!    While the ring changes, the result has to reach a quorum in each layout that receives writes. Such a read starts
 //!    its repairs after twice the time that its quorum took to reply, so a slow third primary hardly delays it. Replicas
 //!    that reply or are repaired after that still count.
+//! 6. If the repairs fail, for example on full disks, a quorum of primaries with equal copies can still give the result.
+//!    It has every acknowledged write, and the writes that it lacks are left out.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -123,21 +125,21 @@ pub enum Action {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// Whether the quorum was met. Either way, `object` is the merge of all replies.
+    /// Whether the quorum was met. Either way, `object` merges all replies that are not left out.
     pub met: bool,
     pub object: Object,
     /// The replicas that count towards the quorum. Once a read waits only for its repair, those that hold the result.
     pub counted: Tally,
     pub replicas: Vec<ReplicaReport>,
-    /// The nodes whose replies came after the result was final.
-    pub too_late: Vec<NodeId>,
+    /// The nodes that have replied, but whose copies the result may lack.
+    pub left_out: Vec<NodeId>,
 }
 
 impl Answer {
     /// Whether the object includes this node's copy.
     pub fn has_merged(&self, node: NodeId) -> bool {
         let has_replied = |report: &ReplicaReport| matches!(report.outcome, Outcome::Found { .. } | Outcome::NotFound);
-        self.replicas.iter().any(|report| report.node == node && has_replied(report)) && !self.too_late.contains(&node)
+        self.replicas.iter().any(|report| report.node == node && has_replied(report)) && !self.left_out.contains(&node)
     }
 }
 
@@ -147,6 +149,8 @@ struct Reply {
     from: NodeId,
     standing: ReplicaState,
     clock: Clock,
+    /// Only the first reply with this clock keeps its object, and only if the read waits for its repair.
+    object: Option<Object>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -163,7 +167,7 @@ pub struct GetMachine {
     attempts: Attempts,
     replies: Vec<Reply>,
     merged: Object,
-    too_late: Vec<NodeId>,
+    left_out: Vec<NodeId>,
     phase: Phase,
     answered: bool,
     last_step: Duration,
@@ -178,7 +182,7 @@ impl GetMachine {
             attempts,
             replies: Vec::new(),
             merged: Object::default(),
-            too_late: Vec::new(),
+            left_out: Vec::new(),
             phase: Phase::Reading,
             answered: false,
             last_step: Duration::ZERO,
@@ -251,12 +255,13 @@ impl GetMachine {
             return;
         }
         let object = object.unwrap_or_default();
-        let reply = Reply { from, standing, clock: object.clock().clone() };
+        let is_kept = self.waits_for_repair() && self.replies.iter().all(|reply| reply.clock != *object.clock());
+        let reply = Reply { from, standing, clock: object.clock().clone(), object: is_kept.then(|| object.clone()) };
         if self.phase == Phase::Reading {
             self.merged.merge(&object);
         } else {
             // The reply is too late for the result, but the replica can still be repaired.
-            self.too_late.push(from);
+            self.left_out.push(from);
             self.repair_if_stale(&reply, actions);
         }
         self.replies.push(reply);
@@ -304,7 +309,7 @@ impl GetMachine {
             self.replace_useless_replicas(now, actions);
         }
         if !self.answered && (now >= self.plan.deadline || !self.is_worth_waiting(now)) {
-            self.answer(now, false, actions);
+            self.answer_without_repair(now, actions);
         }
         if self.answered && !self.repairs_pending() && !self.attempts.any_pending() {
             self.phase = Phase::Done;
@@ -427,6 +432,32 @@ impl GetMachine {
         self.attempts.iter().any(|attempt| attempt.repair == Repair::Sent)
     }
 
+    /// Answers with the copy on which a quorum of primaries agrees, or fails.
+    fn answer_without_repair(&mut self, now: Duration, actions: &mut Vec<Action>) {
+        let Some((object, counted)) = self.agreed_copy() else { return self.answer(now, false, actions) };
+        self.answered = true;
+        let left_out = self.replies.iter().filter(|reply| reply.clock != *object.clock()).map(|reply| reply.from);
+        let left_out = left_out.collect();
+        let replicas = self.attempts.reports(now);
+        actions.push(Action::Answer(Answer { met: true, object, counted, replicas, left_out }));
+    }
+
+    /// While the ring changes, the copy would have to be in the other layouts too, so there is none.
+    fn agreed_copy(&self) -> Option<(Object, Tally)> {
+        let GetPlan { quorum, repair_quorums, .. } = &self.plan;
+        if quorum.is_sloppy() || !repair_quorums.is_empty() || self.phase != Phase::Repairing {
+            return None;
+        }
+        let with_holders = |object: &Object| {
+            let has_it = |attempt: &&Attempt| {
+                self.replies.iter().any(|reply| reply.from == attempt.node && reply.clock == *object.clock())
+            };
+            (object.clone(), tally(self.counting().filter(has_it)))
+        };
+        let copies = self.replies.iter().filter_map(|reply| reply.object.as_ref());
+        copies.map(with_holders).find(|(_, holders)| quorum.is_met(*holders))
+    }
+
     fn answer(&mut self, now: Duration, met: bool, actions: &mut Vec<Action>) {
         if self.answered {
             return;
@@ -439,8 +470,8 @@ impl GetMachine {
         let counts_holders = self.waits_for_repair() && self.plan.quorum.is_met(self.counted());
         let counted = if counts_holders { self.up_to_date() } else { self.counted() };
         let replicas = self.attempts.reports(now);
-        let too_late = std::mem::take(&mut self.too_late);
-        actions.push(Action::Answer(Answer { met, object: self.merged.clone(), counted, replicas, too_late }));
+        let left_out = std::mem::take(&mut self.left_out);
+        actions.push(Action::Answer(Answer { met, object: self.merged.clone(), counted, replicas, left_out }));
     }
 
     /// The attempts that count towards the quorum.

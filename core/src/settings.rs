@@ -214,6 +214,14 @@ impl BucketSettings {
         asked_or(asked, self.pw, replicas)
     }
 
+    /// The `pr` of the read inside a write that asks for `pw`. The read is sloppy if the write is, unless only the bucket's
+    /// `pw` says so and the bucket has a `pr` of its own.
+    pub fn pr_of_write(&self, pw: Level) -> Level {
+        let follows_bucket = pw == Level::Default && self.pr.is_none();
+        let is_sloppy = pw == Level::SLOPPY || (follows_bucket && self.pw == Some(Level::SLOPPY));
+        if is_sloppy { Level::SLOPPY } else { Level::Default }
+    }
+
     /// These settings in a cluster whose quorums are sloppy by default.
     #[must_use]
     pub fn sloppy_by_default(self) -> BucketSettings {

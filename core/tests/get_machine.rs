@@ -124,6 +124,22 @@ fn a_read_of_all_replicas_waits_only_until_a_majority_holds_its_result() {
 }
 
 #[test]
+fn a_read_whose_repairs_fail_returns_the_copy_on_which_a_majority_agrees() {
+    let mut read = Transcript::plain(waiting(read_quorum("default", "default", 3)));
+    read.at(1, found(1, version(2)), "");
+    read.at(1, found(2, version(1)), "");
+    let mut without_n3 = read.clone();
+    read.at(1, found(3, version(1)), "repair n2 with v2, repair n3 with v2");
+    read.at(2, not_repaired(2), "");
+    read.at(3, not_repaired(3), "answer v1 by 2+0 (n1 found, n2 found, n3 found)");
+    assert!(read.0.is_done());
+    without_n3.at(1, unreachable(3), "ask n4");
+    without_n3.at(2, Event::Tick, "repair n2 with v2");
+    let actions = without_n3.0.step(ms(DEADLINE), not_repaired(2));
+    assert!(actions.iter().any(|action| matches!(action, Action::Answer(Answer { met: false, .. }))));
+}
+
+#[test]
 fn a_single_node_serves_reads() {
     let alone = GetPlan { primaries: vec![candidate(1)], fallbacks: vec![], ..read_plan(read_quorum("all", "all", 1)) };
     let mut read = Transcript::of(alone, "ask n1");

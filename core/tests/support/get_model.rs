@@ -338,6 +338,15 @@ impl<'a> Checker<'a> {
     fn check_answer(&mut self, now: Duration, answer: &Answer) -> Result<(), String> {
         ensure!(self.answered.is_none(), "it answers twice");
         let replies = merged(self.replies.values().cloned());
+        if answer.met && answer.object != replies && self.scenario.wait_for_repair {
+            let equal = self.replies.iter().filter(|(node, object)| self.counts(**node) && **object == answer.object);
+            let primaries = equal.filter(|(node, _)| self.scenario.is_primary(**node)).count();
+            let quorum = self.scenario.quorum;
+            ensure!(!quorum.is_sloppy() && primaries >= quorum.primaries(), "no quorum of primaries has the result");
+            ensure!(now >= ms(self.scenario.deadline) || self.is_impossible(now), "it leaves out a reply too early");
+            self.answered = Some(answer.clone());
+            return Ok(());
+        }
         ensure!(answer.object == replies, "the result is not the merge of the replies");
         let counts_holders = self.scenario.wait_for_repair && self.scenario.quorum.is_met(self.counted());
         let counted = if counts_holders { self.up_to_date(&replies) } else { self.counted() };

@@ -16,6 +16,7 @@ use crate::http::parameters::Defaults;
 use crate::http::representation::Snapshot;
 use crate::http::{Api, headers};
 use crate::services::coordinator::Request;
+pub use crate::services::coordinator::get::ReadFor;
 use crate::support::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
 
 /// The HTTP layer waits this much longer than the deadline. That lets the coordinator report its own timeout, which
@@ -30,13 +31,6 @@ pub struct Call<'a> {
     pub trace: Trace,
     /// At most the node's `request_timeout`, which is also the default.
     pub timeout: Option<Duration>,
-}
-
-/// The request that a read is a step of. A read inside a write waits for no repair.
-#[derive(Clone, Copy)]
-pub enum ReadFor {
-    Get,
-    Write,
 }
 
 /// A result, and what each replica did for it.
@@ -124,10 +118,7 @@ impl Api {
         let coordinator = &self.node.coordinator;
         let mapping = coordinator.key_mapping(request, key.bucket()).await?;
         let get = GetRequest { r, pr, ..GetRequest::new(mapping.stored_key(key)?) };
-        let found = match purpose {
-            ReadFor::Get => Box::pin(Arc::clone(coordinator).read(request.clone(), get)).await?,
-            ReadFor::Write => Box::pin(Arc::clone(coordinator).read_for_write(request.clone(), get)).await?,
-        };
+        let found = Box::pin(Arc::clone(coordinator).read_as(purpose, request.clone(), get)).await?;
         mapping.confirm(coordinator, request).await?;
         Ok(Snapshot::new(key, found, self.node.cluster.expiry_time()))
     }

@@ -183,7 +183,7 @@ impl HttpError {
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!(
                     "{error}\nTry again when more nodes are up, or with a longer timeout. \
-                     To allow an incomplete list, scan, range or query, add allow_incomplete=true."
+                     If each partition has a majority of its primaries, allow_incomplete=true returns what they have."
                 ),
             ),
             RequestError::Internal(_) => {

@@ -127,8 +127,7 @@ impl Parameters {
 
     /// The `pr` of a read inside a write. The read is sloppy if the write is, so that it needs no more primaries.
     pub fn pr_of_write(&self, bucket: Defaults) -> Level {
-        let is_sloppy = bucket.settings.pw_for(self.pw, bucket.replicas) == Level::SLOPPY;
-        if self.pr == Level::Default && is_sloppy { Level::SLOPPY } else { self.pr }
+        if self.pr == Level::Default { bucket.settings.pr_of_write(self.pw) } else { self.pr }
     }
 
     /// Whether a write names a `pr` that the coordinator's own read before the write would not use.

@@ -27,6 +27,7 @@ use starling_core::name::ObjectKey;
 use starling_core::object::Value;
 use starling_core::quorum::Level;
 use starling_core::strict::{Precondition, Version};
+use starling_core::wall::WallTime;
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError, Ttl};
 use starling_proto::region::REGIONS_NOT_MET;
 use xxhash_rust::xxh3::xxh3_128;
@@ -249,12 +250,18 @@ impl<'a> HttpWrite<'a> {
             // Checked before the read, so that the error for a bad context does not depend on what the key holds.
             self.check_signature(api)?;
             // A smaller read could miss the earlier attempt of a retry, and answer 404 or 412 for an applied write.
-            let needs_majority = is_dated_retry(&put) && pr != Level::SLOPPY;
+            let remembered_since = api.node.coordinator.remembered_since(&put, api.node.cluster.expiry_time().now);
+            let needs_majority = remembered_since.is_some() && pr != Level::SLOPPY;
             let r = if needs_majority { bucket.at_least_majority(put.r) } else { put.r };
-            let snapshot = api.read(ReadFor::Write, &request, &self.key, r, pr).await;
+            let mut snapshot = api.read(ReadFor::Write, &request, &self.key, r, pr).await;
+            // A 404 writes nothing, so a majority must hold the tombstone. Otherwise a later get could return the value.
+            let is_deleted = |found: &Snapshot| found.is_certainly_absent() && !found.object().is_unwritten();
+            if put.is_delete() && snapshot.as_ref().is_ok_and(is_deleted) {
+                snapshot = api.read(ReadFor::Get, &request, &self.key, r, pr).await;
+            }
             let snapshot = snapshot.map_err(|error| self.error_for(api, who, error))?;
             let applied = self.apply_read(api, who, &request, &snapshot, &mut put);
-            applied.map_err(|refusal| unless_forgotten(refusal, api, &snapshot, &put))?;
+            applied.map_err(|refusal| unless_forgotten(refusal, &snapshot, put.request_id, remembered_since))?;
             // `ttl=keep` refers to the values on which the conditions were checked, even if they expire meanwhile.
             present = Some(PresentExpiry::of(&snapshot.values()));
         }
@@ -406,17 +413,15 @@ pub fn with_retry_advice(error: HttpError, id: RequestId) -> HttpError {
     error.with_advice(&advice).with_header(IDEMPOTENCY_KEY, value_of(id.to_string()))
 }
 
-fn is_dated_retry(put: &PutRequest) -> bool {
-    put.is_marked() && put.request_id.date().is_some()
-}
-
 /// A 404 or a 412 says that nothing was written. That may be wrong for a retry whose id the key has forgotten (R66).
-fn unless_forgotten(refusal: HttpError, api: &Api, snapshot: &Snapshot, put: &PutRequest) -> HttpError {
-    let cluster = &api.node.cluster;
-    let remembered_since = cluster.expiry_time().now.before(cluster.config.reap_after);
+fn unless_forgotten(
+    refusal: HttpError,
+    snapshot: &Snapshot,
+    id: RequestId,
+    remembered_since: Option<WallTime>,
+) -> HttpError {
     let is_in_doubt = matches!(refusal.outcome(), Outcome::NotFound | Outcome::ConditionNotMet)
-        && is_dated_retry(put)
-        && is_forgotten(snapshot.object(), put.request_id, remembered_since);
+        && remembered_since.is_some_and(|since| is_forgotten(snapshot.object(), id, since));
     if is_in_doubt { HttpError::request_forgotten() } else { refusal }
 }
 

@@ -1,5 +1,6 @@
 //! Quorums count primaries, unless a request is sloppy.
 
+use starling_node::services::coordinator::get::ReadFor;
 use starling_proto::data::{RequestError, TOO_FEW_PRIMARIES};
 
 use crate::clock::{ms, settle, timed};
@@ -47,12 +48,14 @@ async fn a_get_returns_a_write_of_one_primary_only_once_a_majority_has_it_and_do
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_get_fails_if_no_majority_can_store_its_result_but_the_read_of_a_write_does_not() {
+async fn a_get_fails_if_no_majority_agrees_or_can_be_repaired_but_the_read_of_a_write_does_not() {
     let node = TestNode::start().await;
     let Placed { key, primaries, .. } = node.own_key();
     node.hold(&key, &object("apples")).await;
     primaries.iter().for_each(|peer| peer.script().refused_keys = [key.clone()].into());
     primaries.iter().for_each(|peer| peer.script().delay = ms(1));
+    assert!(node.values(&key).await.is_empty(), "the other two primaries agree");
+    primaries[1].script().delay = SILENT;
     assert!(matches!(node.read(get(&key)).await, Err(RequestError::ReadQuorumNotMet { .. })));
-    assert!(node.coordinator().read_for_write(node.request(), get(&key)).await.is_ok());
+    assert!(node.coordinator().read_as(ReadFor::Write, node.request(), get(&key)).await.is_ok());
 }

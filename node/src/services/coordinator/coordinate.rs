@@ -167,8 +167,8 @@ impl Coordinator {
                 Err(RequestError::Refused(refusal))
             }
             (Verdict::Opposed, _) => {
-                let message = "the write is stored, but it was concurrent with another write of the key, so its condition \
-                               is not confirmed: read the key, and resolve its siblings";
+                let message = "the write is stored, but another write of the key may have been concurrent with it, so its \
+                               condition is not confirmed: read the key, and resolve its siblings if it has any";
                 Err(RequestError::other(CONCURRENT_WRITE, Effect::OutcomeUnknown, message.to_owned()))
             }
             (Verdict::Unknown, _) | (Verdict::Acknowledged, None) => {

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 
 use crate::local_store::store_failure;
 use crate::services::coordinator::calls_in_flight::CallsInFlight;
-use crate::services::coordinator::get::ReadPurpose;
+use crate::services::coordinator::get::ReadFor;
 use crate::services::coordinator::{Coordinator, Request, Task, invalid};
 use crate::support::admission::Admitted;
 use crate::support::telemetry::labels::LegCall;
@@ -27,7 +27,7 @@ use crate::support::telemetry::labels::LegCall;
 impl Coordinator {
     pub(super) async fn full_read(
         self: &Arc<Self>,
-        purpose: ReadPurpose,
+        purpose: ReadFor,
         request: Request,
         get: GetRequest,
         quorum: Quorum,
@@ -60,7 +60,7 @@ impl Task {
     fn read_plan(
         &self,
         coordinator: &Coordinator,
-        purpose: ReadPurpose,
+        purpose: ReadFor,
         get: &GetRequest,
         quorum: Quorum,
         fast_read_took: Duration,
@@ -70,7 +70,7 @@ impl Task {
         let holders = if get.wait_for_repair {
             Some((get.r, get.pr))
         } else {
-            (purpose == ReadPurpose::Get && is_monotonic(quorum, copies)).then_some((Level::Quorum, Level::Quorum))
+            (purpose == ReadFor::Get && is_monotonic(quorum, copies)).then_some((Level::Quorum, Level::Quorum))
         };
         let repair_quorums = holders.map(|(r, pr)| preference.repair_quorums(r, pr)).transpose()?;
         let (reads, primaries) = (preference.reads(), preference.primaries());

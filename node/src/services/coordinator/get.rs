@@ -33,11 +33,11 @@ pub struct Found {
 
 /// What a read is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ReadPurpose {
+pub enum ReadFor {
     /// A client sees the result, so a later read must not return an older one.
     Get,
-    /// A step of another request, which waits for no repair unless it asks for that.
-    Step,
+    /// A step of a write. The write replicates what it needs, so the read waits for no repair unless it asks for that.
+    Write,
 }
 
 impl Found {
@@ -89,20 +89,16 @@ impl Coordinator {
     /// # Errors
     /// [`RequestError`].
     pub async fn read(self: Arc<Self>, request: Request, get: GetRequest) -> Result<Found, RequestError> {
-        self.read_as(ReadPurpose::Get, request, get).await
+        self.read_as(ReadFor::Get, request, get).await
     }
 
-    /// Reads a key as a step of a write. The write replicates what it needs, so the read waits for no repair.
+    /// Like [`Coordinator::read`], for this purpose.
     ///
     /// # Errors
     /// [`RequestError`].
-    pub async fn read_for_write(self: Arc<Self>, request: Request, get: GetRequest) -> Result<Found, RequestError> {
-        self.read_as(ReadPurpose::Step, request, get).await
-    }
-
-    async fn read_as(
+    pub async fn read_as(
         self: Arc<Self>,
-        purpose: ReadPurpose,
+        purpose: ReadFor,
         request: Request,
         get: GetRequest,
     ) -> Result<Found, RequestError> {
@@ -115,7 +111,7 @@ impl Coordinator {
     /// Repeats the read when a newer ring is in effect.
     pub(super) async fn read_quorum_of_replicas(
         self: &Arc<Self>,
-        purpose: ReadPurpose,
+        purpose: ReadFor,
         mut request: Request,
         get: &GetRequest,
     ) -> Result<Found, RequestError> {
@@ -131,7 +127,7 @@ impl Coordinator {
     /// Reads from replicas until the quorum is met or cannot be met. Read repair continues after that.
     async fn coordinate_read(
         self: &Arc<Self>,
-        purpose: ReadPurpose,
+        purpose: ReadFor,
         request: &Request,
         get: &GetRequest,
     ) -> Result<Found, RequestError> {

@@ -18,12 +18,11 @@ use starling_core::expiry::ExpiryTime;
 use starling_core::fault::{self, Fault};
 use starling_core::kind::ValueKind;
 use starling_core::object::{Object, Sibling};
-use starling_core::quorum::Level;
 use starling_core::report::Refusal;
 use starling_core::wall::WallTime;
 use starling_proto::data::{Expiry, GetRequest, PutReply, PutRequest, RequestError, Ttl};
 
-use crate::services::coordinator::get::Found;
+use crate::services::coordinator::get::{Found, ReadFor};
 use crate::services::coordinator::regions::RegionWait;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
 use crate::services::coordinator::retry::forgotten;
@@ -218,7 +217,7 @@ impl Coordinator {
         let object = found.answer.object;
         let kind = ValueKind::of(found.ring.read(), &put.key);
         if put.identity().is_repeated_in(&object, kind) {
-            let get = GetRequest { wait_for_repair: true, ..read_for(put) };
+            let get = GetRequest { wait_for_repair: true, ..self.read_for(put) };
             return Box::pin(Arc::clone(self).read(request.clone(), get)).await.map(|_repaired| None);
         }
         let time = ExpiryTime::agreed(self.cluster.expiry_time().now);
@@ -226,21 +225,17 @@ impl Coordinator {
         Ok((!object.is_unwritten()).then(|| context_of(&found.ring, &put.key, seen)))
     }
 
+    pub(super) fn read_for(&self, put: &PutRequest) -> GetRequest {
+        let pr = self.cluster.bucket_settings(&put.key).pr_of_write(put.pw);
+        GetRequest { r: put.r, pr, ..GetRequest::new(put.key.clone()) }
+    }
+
     async fn read_key_of(self: &Arc<Self>, request: &Request, put: &PutRequest) -> Result<Found, RequestError> {
-        Box::pin(Arc::clone(self).read_for_write(request.clone(), read_for(put))).await
+        Box::pin(Arc::clone(self).read_as(ReadFor::Write, request.clone(), self.read_for(put))).await
     }
 }
 
 /// Whether the write depends on what the key holds.
 pub(super) fn needs_read(put: &PutRequest) -> bool {
     put.ttl == Ttl::Keep || put.condition.is_some() || (put.context.is_none() && removes(put))
-}
-
-fn read_for(put: &PutRequest) -> GetRequest {
-    GetRequest { r: put.r, pr: pr_of(put), ..GetRequest::new(put.key.clone()) }
-}
-
-/// The read inside a sloppy write is sloppy too.
-pub(super) fn pr_of(put: &PutRequest) -> Level {
-    if put.pw == Level::SLOPPY { Level::SLOPPY } else { Level::Default }
 }

@@ -9,6 +9,7 @@ use starling_core::wall::WallTime;
 use starling_proto::data::{Effect, GetRequest, PutRequest, RequestError};
 use starling_proto::strict::REQUEST_FORGOTTEN;
 
+use crate::services::coordinator::get::ReadFor;
 use crate::services::coordinator::{Coordinator, Request};
 
 impl Coordinator {
@@ -39,7 +40,7 @@ impl Coordinator {
             return Ok(());
         }
         let get = GetRequest { r: Level::Quorum, pr: Level::Quorum, ..GetRequest::new(put.key.clone()) };
-        let found = Arc::clone(self).read_for_write(request.clone(), get).await?.answer.object;
+        let found = Arc::clone(self).read_as(ReadFor::Write, request.clone(), get).await?.answer.object;
         let own = self.own_copy(request, &put.key).await?;
         if own.clock().covers_all(found.clock()) {
             return Ok(());

@@ -21,7 +21,7 @@ use starling_proto::data::{
 };
 use starling_storage::StoreError;
 
-use crate::services::coordinator::put::pr_of;
+use crate::services::coordinator::get::ReadFor;
 use crate::services::coordinator::route::{Attempt, attempt_of};
 use crate::services::coordinator::{Coordinator, Request, invalid};
 
@@ -73,7 +73,7 @@ impl Coordinator {
         let brief =
             Request { deadline: Instant::now() + request.time_left() / READ_TIMEOUT_DIVISOR, ..request.clone() };
         let get = GetRequest { r: Level::Quorum, pr: Level::One, ..GetRequest::new(put.key.clone()) };
-        let found = match Box::pin(Arc::clone(self).read_for_write(brief, get)).await {
+        let found = match Box::pin(Arc::clone(self).read_as(ReadFor::Write, brief, get)).await {
             Ok(found) => found.answer.object,
             Err(overloaded @ RequestError::Refused(Refusal::Overloaded)) => return Err(overloaded),
             Err(_) => Object::default(),
@@ -106,7 +106,7 @@ impl Coordinator {
         }
         let read = |r, pr| {
             let get = GetRequest { r, pr, ..GetRequest::new(put.key.clone()) };
-            Arc::clone(self).read_for_write(request.clone(), get).map(|found| Some(found.ok()?.answer)).boxed()
+            Arc::clone(self).read_as(ReadFor::Write, request.clone(), get).map(|found| Some(found.ok()?.answer)).boxed()
         };
         let primaries = request.ring.read().primaries_of(&put.key);
         let mut read_of_all = read(Level::All, Level::All);
@@ -116,7 +116,7 @@ impl Coordinator {
         }
         let catch_up_with = |read| self.retry_after(read, request, put, &own);
         let retried = async {
-            catch_up_with(read(put.r, pr_of(put))).await?;
+            catch_up_with(read(put.r, self.read_for(put).pr)).await?;
             let answer = catch_up_with(read_of_all).await?;
             let holders = primaries.iter().flat_map(|primary| self.cluster.holders_of_hints_for(*primary));
             let holders: Vec<NodeId> = holders.collect();

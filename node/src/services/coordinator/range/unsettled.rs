@@ -12,7 +12,7 @@ use starling_core::tree::Fingerprint;
 use starling_proto::data::GetRequest;
 
 use super::RangeRead;
-use crate::services::coordinator::get::ReadPurpose;
+use crate::services::coordinator::get::ReadFor;
 use crate::services::coordinator::invalid;
 use crate::services::coordinator::paging::StepError;
 
@@ -31,7 +31,7 @@ impl RangeRead<'_> {
         let hinted = self.read_copies(&key, fallbacks).await?;
         // A fast read might not ask the replica that needs the repair.
         let answer = node
-            .full_read(ReadPurpose::Get, request.clone(), get, quorum, node.admission.admit(0)?, Duration::ZERO)
+            .full_read(ReadFor::Get, request.clone(), get, quorum, node.admission.admit(0)?, Duration::ZERO)
             .await?;
         let mut answer = node.found(request, quorum, answer)?.answer;
         answer.object.merge(&hinted);

@@ -19,7 +19,7 @@ use starling_storage::store::scans::{ScanStep, Scanned};
 
 use super::acceptors::Acceptors;
 use super::{majority, tally, unexpected_decision};
-use crate::services::coordinator::get::{Found, ReadPurpose};
+use crate::services::coordinator::get::{Found, ReadFor};
 use crate::services::coordinator::{Coordinator, Request, invalid};
 
 /// The keys of a page that are read at the same time.
@@ -109,7 +109,7 @@ impl Coordinator {
     /// One primary's copy.
     async fn stale_get(self: Arc<Self>, request: Request, key: ObjectKey) -> Result<Found, RequestError> {
         let get = GetRequest { r: Level::One, pr: Level::One, ..GetRequest::new(key) };
-        let mut found = self.read_quorum_of_replicas(ReadPurpose::Step, request, &get).await?;
+        let mut found = self.read_quorum_of_replicas(ReadFor::Get, request, &get).await?;
         if Register::has_expired(&found.answer.object, self.cluster.expiry_time().now) {
             found.answer.object = Object::default();
         }
@@ -203,7 +203,7 @@ impl Coordinator {
         self.found(
             request,
             majority(&request.ring, key),
-            Answer { met: true, object, counted: tally(&replicas), replicas, too_late: Vec::new() },
+            Answer { met: true, object, counted: tally(&replicas), replicas, left_out: Vec::new() },
         )
     }
 }
