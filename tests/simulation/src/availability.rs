@@ -25,7 +25,7 @@ use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
 use crate::scenario::Scenario;
 use crate::witness::QuorumSize;
-use crate::workload::MAJORITY;
+use crate::workload::{MAJORITY, has_sloppy_buckets};
 
 use faults::{Faults, has_just_lost_power, known_down};
 pub use faults::{is_disturbed, is_without_faults};
@@ -55,7 +55,7 @@ const NO_QUORUM: Excuse =
     Excuse("failed request: too few healthy nodes for its quorum", Ceiling { percent: 100, times: 45 });
 const UNJUDGED_RETRY: Excuse = Excuse(
     "failed write: its quorum is less than a majority, but its retry has to read one",
-    Ceiling { percent: 20, times: 5 },
+    Ceiling { percent: 10, times: 5 },
 );
 const SEVERAL_FAILOVERS: Excuse = Excuse(
     "failed request: had to get past a faulty host and another faulty or departed one",
@@ -70,7 +70,7 @@ const WRONG_CLOCKS: Excuse = Excuse("failed write: several clocks are wrong", Ce
 const SCAN: Excuse =
     Excuse("failed scan: a node is faulty, and the bucket has only two replicas", Ceiling { percent: 20, times: 3 });
 const DAMAGED_HINTS: Excuse =
-    Excuse("failed scan: it needs the hints on a damaged disk", Ceiling { percent: 5, times: 20 });
+    Excuse("failed scan of a sloppy bucket: it needs the hints on a damaged disk", Ceiling { percent: 5, times: 20 });
 const SLOW_HOLDER: Excuse = Excuse(
     "failed read or conditional write: it has waited for a faulty node with hints",
     Ceiling { percent: 5, times: 5 },
@@ -137,14 +137,14 @@ impl Circumstances<'_> {
         Faults::during(self.scenario, self.timeline, request).hosts
     }
 
-    /// Whether every running node knows, throughout a write, that too few primaries are up for it.
-    pub fn must_refuse(&self, write: &Request, placement: &Placement) -> bool {
+    /// Whether the healthy nodes know, throughout a write, that too few primaries are up for it.
+    pub fn lacks_primaries(&self, write: &Request, placement: &Placement) -> bool {
         let down = known_down(self.scenario, &write.during);
         let faults = Faults::during(self.scenario, self.timeline, write);
         let lacks_primaries = |primaries: &Vec<HostId>| {
             primaries.iter().filter(|node| !down.contains(node)).count() < quorum_of(write, primaries).primaries
         };
-        faults.links.is_empty() && faults.hosts.is_subset(&down) && placement.layouts.iter().all(lacks_primaries)
+        faults.links.is_empty() && placement.layouts.iter().all(lacks_primaries)
     }
 
     /// The refusals that the product promises even while all nodes of this cluster are healthy.
@@ -225,7 +225,7 @@ impl Circumstances<'_> {
                 && !request.key.bucket().properties().uses_paxos()
                 && has_missed_short_deadline(request));
         first_of([
-            (DAMAGED_HINTS, request.access == Access::Scan && holders.iter().any(is_damaged)),
+            (DAMAGED_HINTS, request.access == Access::Scan && has_sloppy_buckets() && holders.iter().any(is_damaged)),
             (SLOW_HOLDER, has_waited && holders.iter().any(is_faulty)),
         ])
     }

@@ -8,13 +8,14 @@
 //! its hints, `tombstones.rs` the removal of tombstones, and `durability.rs` how many disks have an acknowledged write.
 //! `ring_changes.rs` checks that new primaries have all data, and `messages.rs` checks what nodes send. `freshness.rs`
 //! compares the answers of reads and scans with the disks, and `retries.rs` checks that a late retry is not applied.
-//! Strict keys have ballots instead of dots, and `strict.rs` checks those.
+//! `conditions.rs` checks the verdicts on conditional writes. Strict keys have ballots instead of dots, and `strict.rs` checks those.
 //!
 //! Each region has its own witness. `regions.rs`, `shipments.rs` and `drains.rs` have the checks that span regions.
 //! `rollbacks.rs` follows a whole cluster back to a snapshot. `indexes.rs` checks the queries of secondary indexes, and
 //! `completeness.rs` says which values a query or a range delete must find.
 
 mod completeness;
+mod conditions;
 mod disk_mirror;
 mod drains;
 mod durability;
@@ -68,6 +69,7 @@ use crate::names::Names;
 use crate::scenario::Scenario;
 use crate::transcript::Transcript;
 
+use conditions::ConditionalWrite;
 pub use disk_mirror::DiskMirror;
 use disk_mirror::LostDisks;
 use indexes::IndexCall;
@@ -134,6 +136,9 @@ pub struct Witness {
     typed_writes: BTreeMap<RequestId, TypedWrite>,
     /// For each node that has got a write: whether all these attempts were [late](retries).
     has_only_late_attempts: BTreeMap<(HostId, RequestId), bool>,
+    /// The node that has first stored each write, and when.
+    pub coordinators: BTreeMap<RequestId, (HostId, SimTime)>,
+    conditional_writes: BTreeMap<RequestId, ConditionalWrite>,
     /// Nodes that run on an old copy of their disk, and have not got a new directory yet.
     rolled_back: BTreeSet<usize>,
     pending_calls: BTreeMap<CallId, PendingCall>,
@@ -205,6 +210,8 @@ impl Witness {
             is_watching: true,
             typed_writes: BTreeMap::new(),
             has_only_late_attempts: BTreeMap::new(),
+            coordinators: BTreeMap::new(),
+            conditional_writes: BTreeMap::new(),
             rolled_back: BTreeSet::new(),
             pending_calls: BTreeMap::new(),
             index_calls: BTreeMap::new(),

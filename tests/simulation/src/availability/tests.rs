@@ -223,8 +223,8 @@ fn a_write_must_be_refused_once_all_nodes_know_that_it_lacks_primaries() {
     let scenario = scenario([(5, 14, InjectedFault::Kill { node: node(2) })]);
     let scenario = Scenario { setup: Duration::ZERO, load: Duration::from_secs(30), ..scenario };
     let around = Circumstances { scenario: &scenario, timeline: &Timeline::default() };
-    assert_eq!([7, 11, 13].map(|at| around.must_refuse(&write(at), &placement(&[&[1, 2]]))), [false, true, false]);
-    assert!(!around.must_refuse(&write(11), &placement(&[&[1, 2, 3]])));
+    assert_eq!([7, 11, 13].map(|at| around.lacks_primaries(&write(at), &placement(&[&[1, 2]]))), [false, true, false]);
+    assert!(!around.lacks_primaries(&write(11), &placement(&[&[1, 2, 3]])));
 }
 
 #[test]

@@ -10,13 +10,13 @@ use crate::excuse::{Ceiling, Excuse};
 use crate::server::REAP_AFTER;
 
 pub(super) const OLD_RETRY: Excuse =
-    Excuse("forgotten request: a fault has delayed its retry beyond reap_after", Ceiling { percent: 70, times: 10 });
+    Excuse("forgotten request: a fault has delayed its retry beyond reap_after", Ceiling { percent: 20, times: 5 });
 pub(super) const BUSY_KEY: Excuse =
     Excuse("forgotten request: eight other writes have overtaken its retry", Ceiling { percent: 5, times: 3 });
 pub(super) const PLAIN_RIVAL: Excuse =
-    Excuse("concurrent write: a write without a condition has met it", Ceiling { percent: 20, times: 3 });
+    Excuse("concurrent write: a write without a condition has met it", Ceiling { percent: 50, times: 4 });
 pub(super) const TWO_COORDINATORS: Excuse =
-    Excuse("concurrent write: a fault or a ring change has hidden its rival", Ceiling { percent: 30, times: 5 });
+    Excuse("concurrent write: a fault or a ring change has hidden its rival", Ceiling { percent: 10, times: 3 });
 
 /// A write reaches all healthy replicas within this time after its answer.
 const REPLICATION: Duration = Duration::from_secs(1);

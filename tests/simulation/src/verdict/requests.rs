@@ -35,7 +35,8 @@ impl Verdict {
                 RequestMode::ForeignContext => self.check_rejection(request),
                 _ => self.check_success(request, &plain, region, regions),
             };
-            let stored = self.check_not_stored(done, request, region);
+            let stored =
+                self.check_not_stored(done, region).or_else(|| self.check_early_refusal(done, request, region));
             for problem in overdue(done).into_iter().chain(problem).chain(stored) {
                 self.report_request(request, &problem, transcript);
             }
@@ -55,26 +56,38 @@ impl Verdict {
         is_accepted.then(|| "succeeded with the context of another key".to_owned())
     }
 
-    /// Checks that no disk has a write that was refused, or that had to be refused.
-    fn check_not_stored(&mut self, done: &ClientOperation, request: &Request, region: &Evidence<'_>) -> Option<String> {
-        let OperationKind::Write { request: id, result, .. } = &done.kind else { return None };
-        let Evidence { scenario, witness, .. } = region;
-        let stored = witness.last_applied(&done.key, *id);
-        let count = TestCount { tested: 1, violated: stored.is_some().into(), excused: 0 };
-        let until_stored = done.invoked..=stored.map_or(done.ended, |at| at.0.max(done.ended));
-        let placement = witness.placement(&done.key, &until_stored);
-        let around = Circumstances { scenario, timeline: &witness.timeline };
-        if !matches!(done.mode, RequestMode::AcrossRegions { .. })
-            && around.must_refuse(&Request { during: until_stored, ..request.clone() }, &placement)
-        {
-            *self.tested.entry(EARLY_REFUSAL).or_default() += count;
-            return stored.map(|at| format!("was stored at {at} s, although all nodes knew that it lacked primaries"));
-        }
+    fn check_not_stored(&mut self, done: &ClientOperation, region: &Evidence<'_>) -> Option<String> {
+        let OperationKind::Write { request, result, .. } = &done.kind else { return None };
         if !result.is_refused() {
             return None;
         }
-        *self.tested.entry(NOTHING_STORED).or_default() += count;
+        let stored = region.witness.last_applied(&done.key, *request);
+        *self.tested.entry(NOTHING_STORED).or_default() +=
+            TestCount { tested: 1, violated: stored.is_some().into(), excused: 0 };
         stored.map(|at| format!("was refused ({result}), but was stored at {at} s"))
+    }
+
+    /// Checks that a healthy node stores no write whose primaries have long been down.
+    fn check_early_refusal(
+        &mut self,
+        done: &ClientOperation,
+        write: &Request,
+        region: &Evidence<'_>,
+    ) -> Option<String> {
+        let OperationKind::Write { request, .. } = &done.kind else { return None };
+        let Evidence { scenario, witness, names, .. } = region;
+        let stored = witness.coordinators.get(request).copied();
+        let during = done.invoked..=stored.map_or(done.ended, |(_, at)| at.0);
+        let placement = witness.placement(&done.key, &during);
+        let write = Request { during, ..write.clone() };
+        let around = Circumstances { scenario, timeline: &witness.timeline };
+        let is_healthy = stored.is_none_or(|(node, _)| !around.faulty_hosts(&write).contains(&node));
+        if !is_healthy || !around.lacks_primaries(&write, &placement) {
+            return None;
+        }
+        *self.tested.entry(EARLY_REFUSAL).or_default() +=
+            TestCount { tested: 1, violated: stored.is_some().into(), excused: 0 };
+        stored.map(|(node, at)| format!("was stored by {} at {at} s, although it lacked primaries", names.host(node)))
     }
 
     fn check_success(

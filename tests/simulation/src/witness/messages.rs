@@ -186,6 +186,7 @@ impl Witness {
         match (self.pending_calls.remove(&call), response) {
             (Some(PendingCall::Put { request, quorum, regions }), DataServiceResponse::Put(Ok(reply))) => {
                 self.check_acknowledgement(&quorum, request, reply);
+                self.check_verdicts(&quorum, request);
                 if let Some(regions) = regions {
                     self.claim(RegionClaim::Durable {
                         key: quorum.key.clone(),
@@ -199,7 +200,7 @@ impl Witness {
                 self.check_read(&read, reply);
                 if waits_for_repair {
                     self.check_repair(&read.quorum, reply, read.sent);
-                } else if self.is_monotonic(&read.quorum) {
+                } else if self.needs_majority(&read.quorum) {
                     self.check_repair(&QuorumRequest { levels: MAJORITY, ..read.quorum }, reply, read.sent);
                 }
             }
@@ -235,6 +236,9 @@ impl Witness {
     fn write_requested(&mut self, to: HostId, call: CallId, put: &PutRequest, condition: Option<Condition>) {
         self.typed_write_sent(to, put);
         let context = put.context.as_ref().and_then(|context| self.decode_context(&put.key, context));
+        if condition.is_some() {
+            self.conditional_write_sent(put.request_id, context.clone().unwrap_or_default());
+        }
         let is_blind_delete = put.context.is_none() && put.value == Value::Tombstone;
         let supersedes = match self.kind(&put.key) {
             ValueKind::Siblings if condition == Some(Condition::Absent) => {
@@ -343,8 +347,8 @@ impl Witness {
         }
     }
 
-    /// Whether a get must never go back in time, so that a majority has to hold its result.
-    fn is_monotonic(&self, QuorumRequest { key, levels, since }: &QuorumRequest) -> bool {
+    /// Whether the quorum needs a majority of the primaries in every ring that the coordinator may have used.
+    pub(super) fn needs_majority(&self, QuorumRequest { key, levels, since }: &QuorumRequest) -> bool {
         self.ring_log.rings_since(*since).all(|ring| {
             let copies = ring.primaries(key).read().len();
             QuorumSize::of(levels.replicas, levels.primaries, copies).has_majority_of(copies)

@@ -29,6 +29,7 @@ impl Witness {
             self.check_history_is_open(key, &sibling.dot);
             self.check_typed_write(host, key, sibling, after.object.clock());
             self.check_retry(host, key, sibling);
+            self.coordinators.entry(sibling.request).or_insert((host, time::now()));
             if !self.ledger().add(key, sibling, after.object.clock()) {
                 let what = format!("{}: no client has requested {}", names::key(key), self.names.dot(&sibling.dot));
                 self.report_violation(Invariant::ClocksWithinHistory, what);
@@ -45,6 +46,7 @@ impl Witness {
         if let Some(before) = before {
             self.check_extension(key, &before.object, &after.object, &new_siblings);
             self.note_dropped_retries(key, &before.object, &after.object);
+            self.note_rivals(host, key, &before.object, &after.object);
             self.check_progress(host, key, &before.object, &after.object);
             if self.fixed_kind(key) == Some(ValueKind::LastWriteWins) {
                 self.check_last_write_wins(host, key, &before.object, &after.object, &new_siblings);

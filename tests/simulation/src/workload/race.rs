@@ -10,19 +10,32 @@ use starling_core::quorum::Level;
 use super::write::{Attempts, WriteRequest};
 use super::{MAJORITY, Parameters, WorkloadClient};
 use crate::kernel::rng::{SimRng, rng_for};
+use crate::kernel::time::TICK;
 
 /// A loser often repeats its write after the fault that has let both writes through.
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 
 impl WorkloadClient {
-    /// Reads a key, and sends both writes at once, each to a random node.
+    /// Reads a key, and sends both writes at once, each to a random node. In a third of the races, the second write has no
+    /// condition. Any primary can coordinate that write, so it meets the first write even in a healthy cluster.
     pub(super) async fn race(&mut self, number: usize, rng: &mut SimRng) {
         let drawn = self.draw_parameters(&number.to_string(), rng);
         let parameters = Parameters { levels: MAJORITY, ttl: None, is_conditional: true, ..drawn };
         self.read(&parameters, false).await;
         let context = self.known_context(&parameters.key);
         let mut rival = self.clone();
-        join(self.compete(&parameters, 'a', context.clone()), rival.compete(&parameters, 'b', context)).await;
+        let of_rival = Parameters { is_conditional: rng.random_ratio(2, 3), ..parameters.clone() };
+        // A conditional write reads first, which takes a round trip.
+        let link = self.scenario.link_quality;
+        let longest_delay =
+            if of_rival.is_conditional { Duration::ZERO } else { (link.delay + link.jitter + TICK) * 3 };
+        let delay = longest_delay.mul_f64(rng.random());
+        let first = self.compete(&parameters, 'a', context.clone());
+        let second = async {
+            tokio::time::sleep(delay).await;
+            rival.compete(&of_rival, 'b', context).await;
+        };
+        join(first, second).await;
     }
 
     async fn compete(&mut self, shared: &Parameters, letter: char, context: Option<Bytes>) {

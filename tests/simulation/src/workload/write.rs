@@ -31,7 +31,7 @@ const CONCURRENT: &str = "concurrent with another write";
 const FORGOTTEN: &str = "cannot tell whether an earlier attempt";
 /// In one of this many runs, direct writes get a late request for a receipt. In the other runs, most keys have no receipt.
 const RUNS_PER_LATE_RECEIPTS: u64 = 9;
-/// One in this many acknowledged puts is repeated seconds later.
+/// One in this many acknowledged puts is repeated in the background.
 const PUTS_PER_LATE_REPETITION: u32 = 8;
 
 /// Who chooses the id of a write.
@@ -244,15 +244,19 @@ impl WorkloadClient {
         }
     }
 
-    /// Repeats some of the puts that a majority has acknowledged (R66). After a short pause, the node may still lack the put.
+    /// Repeats some of the puts that a majority has acknowledged (R66). After a short pause, some node may still lack the put.
     /// After a long pause, the key may have forgotten the put.
     fn repeat_later(&self, put: PutRequest, rng: &mut SimRng) {
         let copies = *self.scenario.replica_counts(&put.key).end();
         let has_majority = QuorumSize::of(put.w, put.pw, copies).has_majority_of(copies);
         if has_majority && !put.is_delete() && rng.random_ratio(1, PUTS_PER_LATE_REPETITION) {
-            let longest = if rng.random() { 500 } else { 8_000 };
-            let pause = Duration::from_millis(rng.random_range(0..longest));
-            self.send_later(self.any_member(rng), put, pause);
+            if rng.random() {
+                let pause = Duration::from_millis(rng.random_range(0..500));
+                (0..self.scenario.members).for_each(|node| self.send_later(HostId(node), put.clone(), pause));
+            } else {
+                let pause = Duration::from_millis(rng.random_range(0..8_000));
+                self.send_later(self.any_member(rng), put, pause);
+            }
         }
     }
 
