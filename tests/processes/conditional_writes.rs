@@ -214,9 +214,11 @@ async fn of_two_writers_across_a_broken_link_at_most_one_is_acknowledged() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_does_not_turn_the_loser_of_a_condition_into_a_winner() {
     let cluster = Cluster::start_with_relay(3).await;
-    cluster.cut(&[1]);
-    let alone = cluster.client_reaching(&[1]).await.bucket("names").unwrap();
-    let majority = cluster.client_reaching(&[2, 3]).await.bucket("names").unwrap();
+    let primaries = cluster.primaries(&cluster.client().await, "names", "alice");
+    let (first, others) = primaries.split_at(1);
+    cluster.cut(first);
+    let alone = cluster.client_reaching(first).await.bucket("names").unwrap();
+    let majority = cluster.client_reaching(others).await.bucket("names").unwrap();
     let loser = alone.put("alice", "loser").if_absent().r(level("one")).w(level("one")).await.unwrap().request();
     majority.put("alice", "winner").if_absent().timeout(Duration::from_secs(30)).await.unwrap();
     cluster.heal();

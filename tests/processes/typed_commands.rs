@@ -109,13 +109,13 @@ async fn an_increment_with_an_unknown_outcome_gets_no_advice_to_repeat_it() {
     let (mut cluster, cli) = Cli::with_nodes(3).await;
     cluster.kill(3);
     cluster.wait_noticed_dead(3).await;
-    let unknown = cli.0.error(4, &words("counters add views home 1 --w all"));
+    let unknown = cli.0.error(4, &words("counters add views home 1 --w all --pw quorum"));
     assert!(unknown["kind"] == "increment_unknown" && unknown["request"].is_null(), "{unknown}");
     assert!(
         text(&unknown["hint"]).ends_with("may count it twice") && !unknown.to_string().contains("safe"),
         "{unknown}"
     );
-    cli.refuses(4, "sets add tags post rust --w all", "safe to run the same command again");
+    cli.refuses(4, "sets add tags post rust --w all --pw quorum", "safe to run the same command again");
 }
 
 #[tokio::test(flavor = "multi_thread")]
