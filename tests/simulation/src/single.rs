@@ -98,7 +98,8 @@ const FAULTS_OF_INDEXES: [Fault; 5] = [
 ];
 
 /// The deliberate faults that show only, or far sooner, if fallbacks count.
-const FAULTS_OF_SLOPPY_QUORUMS: [Fault; 5] = [
+const FAULTS_OF_SLOPPY_QUORUMS: [Fault; 6] = [
+    Fault::FeedForgetsDeparted,
     Fault::CountFallbackNotFound,
     Fault::DropNamedKey,
     Fault::DeleteRangeFromQuorum,

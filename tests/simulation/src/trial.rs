@@ -42,7 +42,7 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 28] = [
 ];
 
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.
-const SLOW_TO_FIND: [Fault; 16] = [
+const SLOW_TO_FIND: [Fault; 18] = [
     Fault::ReceiptWithoutProof,
     Fault::WithholdDueTombstone,
     Fault::NoOwnCounter,
@@ -59,11 +59,13 @@ const SLOW_TO_FIND: [Fault; 16] = [
     Fault::FailWithoutVerdict,
     Fault::CloseUnresolvedCommit,
     Fault::CollectIntent,
+    Fault::RetryWinsCondition,
+    Fault::WriteWithoutPrimaries,
 ];
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 59] = [
+const KNOWN_SEEDS: [(Fault, u64); 62] = [
     (Fault::ReadBeforeSync, 62),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
@@ -123,6 +125,9 @@ const KNOWN_SEEDS: [(Fault, u64); 59] = [
     (Fault::RepeatPrepareWithoutCut, 29),
     (Fault::TrustClosedCut, 6),
     (Fault::JoinEarlierCut, 3),
+    (Fault::GetGoesBack, 12),
+    (Fault::IncompletePageAccepted, 19),
+    (Fault::ApplyForgottenRetry, 15),
 ];
 
 /// The distance between the first seeds of two searches.

@@ -78,6 +78,7 @@ pub use ledger::Ledger;
 use messages::PendingCall;
 pub use quorum_size::QuorumSize;
 use regions::RegionClaim;
+use retries::SentAttempts;
 use ring_log::RingLog;
 pub use rollbacks::ClusterState;
 pub use seen_runs::RollbackDetection;
@@ -134,8 +135,7 @@ pub struct Witness {
     forgotten: BTreeMap<ObjectKey, SimTime>,
     is_watching: bool,
     typed_writes: BTreeMap<RequestId, TypedWrite>,
-    /// For each node that has got a write: whether all these attempts were [late](retries).
-    has_only_late_attempts: BTreeMap<(HostId, RequestId), bool>,
+    sent_attempts: BTreeMap<(HostId, RequestId), SentAttempts>,
     /// The node that has first stored each write, and when.
     pub coordinators: BTreeMap<RequestId, (HostId, SimTime)>,
     conditional_writes: BTreeMap<RequestId, ConditionalWrite>,
@@ -160,8 +160,8 @@ pub struct Witness {
     /// When this region was emptied although its tail had reported a gap.
     pub incomplete_tail: Option<SimTime>,
     typed_ttl: Option<(ObjectKey, Duration)>,
-    /// The typed keys that each node has asked a peer for.
-    typed_reads: BTreeSet<(HostId, ObjectKey)>,
+    /// When each node has last asked a peer for each key.
+    peer_reads: BTreeMap<(HostId, ObjectKey), SimTime>,
     first_fault: Option<SimTime>,
     clock_errors: ClockErrors,
     names: Arc<Names>,
@@ -209,7 +209,7 @@ impl Witness {
             forgotten: BTreeMap::new(),
             is_watching: true,
             typed_writes: BTreeMap::new(),
-            has_only_late_attempts: BTreeMap::new(),
+            sent_attempts: BTreeMap::new(),
             coordinators: BTreeMap::new(),
             conditional_writes: BTreeMap::new(),
             rolled_back: BTreeSet::new(),
@@ -226,7 +226,7 @@ impl Witness {
             values_in_tail: BTreeSet::new(),
             incomplete_tail: None,
             typed_ttl: scenario.typed_ttl(),
-            typed_reads: BTreeSet::new(),
+            peer_reads: BTreeMap::new(),
             first_fault: scenario.faults.iter().map(|fault| fault.start).min(),
             clock_errors: scenario.clock_errors(),
             names: Arc::clone(&names),

@@ -107,7 +107,7 @@ impl Witness {
         match request {
             PeerServiceRequest::Forward { request } => self.write_requested(message.to, call, &request.body, None),
             PeerServiceRequest::Read { request } => {
-                self.typed_read_sent(message.from, &request.body.key);
+                self.peer_reads.insert((message.from, request.body.key.clone()), time::now());
                 self.pending_calls.insert(call, PendingCall::PeerRead(request.body.key.clone()));
             }
             PeerServiceRequest::Store { request } => self.store_requested(message.from, &request.body, link),

@@ -2,6 +2,9 @@
 //!
 //! Attempts that run at the same time may each get a dot, and a receipt then hides all but one. An attempt is *late* if a
 //! majority of the primaries held an earlier attempt when it was sent, or if tombstone GC had removed that attempt.
+//!
+//! A node rarely lacks an attempt that a majority holds. So the witness also checks that a node asks a peer before it applies a
+//! retry.
 
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
@@ -11,12 +14,22 @@ use starling_proto::data::PutRequest;
 use super::{Invariant, QuorumSize, Witness};
 use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
+use crate::kernel::time::{self, SimTime};
 use crate::names;
 
 const LOST_ATTEMPT: Excuse =
     Excuse("repeated write: a disk was lost or rolled back since its first attempt", Ceiling { percent: 5, times: 3 });
 const SLOW_CLOCK: Excuse =
     Excuse("repeated write: GC has removed its first attempt, and a clock is wrong", Ceiling { percent: 5, times: 3 });
+
+/// The attempts of one write that were sent to one node.
+#[derive(Clone, Copy)]
+pub struct SentAttempts {
+    first_sent: SimTime,
+    /// All of them are marked, dated and not sloppy.
+    are_judged: bool,
+    are_late: bool,
+}
 
 impl Witness {
     /// Records an attempt that a client or a forwarding node has sent.
@@ -28,12 +41,21 @@ impl Witness {
         if is_late {
             self.count_check(Invariant::RetriesAppliedOnce);
         }
-        *self.has_only_late_attempts.entry((to, put.request_id)).or_insert(true) &= is_late;
+        let first = SentAttempts { first_sent: time::now(), are_judged: true, are_late: true };
+        let attempts = self.sent_attempts.entry((to, put.request_id)).or_insert(first);
+        attempts.are_judged &= is_judged;
+        attempts.are_late &= is_late;
     }
 
     /// Checks a sibling that `host` has minted.
     pub(super) fn check_retry(&mut self, host: HostId, key: &ObjectKey, minted: &Sibling) {
-        if self.has_only_late_attempts.get(&(host, minted.request)) != Some(&true) {
+        let Some(attempts) = self.sent_attempts.get(&(host, minted.request)).copied() else { return };
+        let has_read = self.peer_reads.get(&(host, key.clone())).is_some_and(|at| *at >= attempts.first_sent);
+        if attempts.are_judged && !has_read {
+            let what = format!("{}: {} has applied a retry without a read", names::key(key), self.names.host(host));
+            self.report_violation(Invariant::RetriesAppliedOnce, what);
+        }
+        if !attempts.are_late {
             return;
         }
         let has_lost_disk = self.last_disk_loss.is_some_and(|at| Some(at.wall()) >= minted.request.date());

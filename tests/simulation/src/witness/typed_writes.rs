@@ -38,15 +38,11 @@ impl Witness {
         }
     }
 
-    pub(super) fn typed_read_sent(&mut self, from: HostId, key: &ObjectKey) {
-        self.typed_reads.extend(key.bucket().properties().has_entries().then(|| (from, key.clone())));
-    }
-
     /// Checks a sibling that `host` has minted and sends to a peer. After a fault, no peer may have been there to ask.
     pub(super) fn check_read_before_update(&mut self, host: HostId, key: &ObjectKey, minted: &Sibling, clock: &Clock) {
         let is_undisturbed = self.first_fault.is_none_or(|first| time::now() < first);
         let creates_key = clock.len() == 1 && self.only_adds(minted.request);
-        if is_undisturbed && creates_key && !self.typed_reads.contains(&(host, key.clone())) {
+        if is_undisturbed && creates_key && !self.peer_reads.contains_key(&(host, key.clone())) {
             let what = format!("{}: {} has created the key without a read", names::key(key), self.names.host(host));
             self.report_violation(Invariant::TypedWritesAllowed, what);
         }

@@ -12,10 +12,11 @@ use starling_checker::{Operation, OperationKind, Session};
 use starling_client::{Client, ClientError, Context};
 use starling_core::datatype::DataType;
 use starling_core::name::{BucketType, ObjectKey};
+use starling_core::quorum::Level;
 use starling_recorder::{ContextChoice, SessionLog, TypedChange, TypedRequest};
 
 use super::write::result_of_error;
-use super::{Levels, bucket_name, connect, draw_levels};
+use super::{Levels, bucket_name, connect, draw_levels, has_sloppy_buckets};
 use crate::availability::{Access, Failure, Request, is_without_faults};
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::rng::{SimRng, rng_for};
@@ -117,6 +118,8 @@ impl TypedClient {
     fn request<'a>(&'a self, client: &'a Client, key: &'a ObjectKey, rng: &mut SimRng) -> TypedRequest<'a> {
         let (Levels { replicas, primaries }, timeout) =
             (draw_levels(rng), Duration::from_secs(rng.random_range(1..=3)));
+        // The recorder does not know the settings of buckets.
+        let primaries = if primaries == Level::Default && has_sloppy_buckets() { Level::SLOPPY } else { primaries };
         let ttl = self.scenario.typed_ttl().filter(|(expiring, _)| expiring == key).map(|(_, ttl)| ttl);
         let extends_ttl = ttl.is_some() && self.scenario.extends_typed_ttl();
         TypedRequest { client, log: self, key, replicas, primaries, timeout, ttl, extends_ttl }
