@@ -67,7 +67,8 @@ async fn a_write_repeated_by_another_session_counts_as_one_operation() {
 async fn a_cancelled_write_is_recorded_as_unknown() {
     let mut recorded = recorded_cart().await;
     [2, 3].into_iter().for_each(|index| recorded.cluster.pause(index));
-    let writing = tokio::spawn(recorded.carts.put("alice", "pears").w(level("all")).into_future());
+    // The first attempt may go to a paused node, and only a sloppy retry is stored without a majority.
+    let writing = tokio::spawn(recorded.carts.put("alice", "pears").w(level("all")).sloppy().into_future());
     let coordinator = 1;
     eventually("the only running node has stored the write", || async {
         let own = recorded.cluster.own_copy(&recorded.client, coordinator, "carts", "alice").await;

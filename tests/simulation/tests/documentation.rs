@@ -64,7 +64,8 @@ fn row_of(key: &Key) -> String {
 #[test]
 fn the_table_of_bucket_settings_is_complete() {
     let documented = names_in_table("Buckets");
-    let mut expected = [&Setting::ALL.map(Setting::name)[..], &[Setting::Pw.name(), AnySetting::FEED]].concat();
+    let mut expected =
+        [&Setting::ALL.map(Setting::name)[..], &[Setting::Pr.name(), Setting::Pw.name(), AnySetting::FEED]].concat();
     expected.sort_unstable();
     assert_eq!(documented, expected);
 }
@@ -78,12 +79,15 @@ fn a_node_accepts_the_variables_of_the_command_line() {
     }
 }
 
-/// The first column of the first table below a heading of `docs/reference/configuration.md`, sorted.
+/// The names in the first column of the first table below a heading of `docs/reference/configuration.md`, sorted.
 fn names_in_table(heading: &str) -> Vec<&'static str> {
-    let mut names: Vec<&str> =
-        table_rows(CONFIGURATION, heading).map(|row| row.split('`').nth(1).expect("a name in backticks")).collect();
+    let mut names: Vec<&str> = table_rows(CONFIGURATION, heading).flat_map(names_in_first_column).collect();
     names.sort_unstable();
     names
+}
+
+fn names_in_first_column(row: &str) -> impl Iterator<Item = &str> {
+    row.split('|').nth(1).expect("a row has columns").split('`').skip(1).step_by(2)
 }
 
 /// The rows of the first table below a heading, without the table's header.
