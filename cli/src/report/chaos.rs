@@ -335,9 +335,7 @@ impl ChaosReport {
         }
         if self.missed > 0 {
             let reads = plural(self.missed, "read");
-            page.prose(format!(
-                "{reads} missed an earlier acknowledged write: only strict quorums (--pr, --pw) prevent this."
-            ));
+            page.prose(format!("{reads} missed an earlier acknowledged write: the default quorums prevent this."));
         }
         if !self.renamed.is_empty() {
             page.prose(format!("The nodes: {}.", self.renamed.join(", ")));
@@ -624,7 +622,7 @@ pub mod tests {
 promises were broken
 21 faults in 1m 0s; 29,000 of 29,004 requests were answered, and 2,900 of 3,000 others with strict quorums. 14,000 acknowledged writes and deletes on 200 keys were checked.
 2 acknowledged writes lost with all the disks that held them: a higher --w stores more copies.
-3 reads missed an earlier acknowledged write: only strict quorums (--pr, --pw) prevent this.
+3 reads missed an earlier acknowledged write: the default quorums prevent this.
 The nodes: n5: berlin.
 not as planned: n5 leaves: too few members are left
 not tried: wipe

@@ -165,7 +165,7 @@ impl Removal<'_> {
         let is_absent = !self.member.layout.members().iter().all(|member| is_up(member.node));
         if is_absent && !self.bucket.properties().uses_paxos() {
             self.out.warn(
-                "a member is unreachable, and may hold keys that were written with `w=one`: repeat the command when \
+                "a member is unreachable, and may hold keys of sloppy writes or writes with `w=one`: repeat the command when \
                  `starling cluster status` shows that all members are up",
             );
         }
