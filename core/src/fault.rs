@@ -343,6 +343,8 @@ faults! {
     ApplyForgottenRetry = "apply-forgotten-retry",
     /// R66: a marked attempt is judged on the coordinator's copy, without a read of a majority.
     JudgeRetryOnOwnCopy = "judge-retry-on-own-copy",
+    /// R66: a replica that has missed writes of a busy key trusts its memory of the ids that the key has dropped.
+    OverlookMissedWrites = "overlook-missed-writes",
     /// A coordinator stores a write although it knows that too few primaries are up.
     WriteWithoutPrimaries = "write-without-primaries",
 }

@@ -272,6 +272,10 @@ impl Object {
         all.filter(|_| !fault::is_on(Fault::ForgetRequests))
     }
 
+    pub(crate) fn requests(&self) -> &RequestRing {
+        &self.0.requests
+    }
+
     /// Whether the object has no trace of this dated request, but may have dropped one (R66).
     pub fn may_have_forgotten(&self, request: RequestId) -> bool {
         let is_in_doubt = request.date().is_some_and(|date| Some(date) <= self.0.requests.dropped_up_to());

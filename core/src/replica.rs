@@ -360,6 +360,14 @@ impl Replica {
         Ok(Minted { object, how })
     }
 
+    /// Answers a retry whose earlier attempt this copy covers.
+    pub(crate) fn repeat(&mut self, batch: &mut BatchContext) -> Minted {
+        if self.is_guard || self.was_only_copied() {
+            self.renew_hints(batch);
+        }
+        Minted { object: self.record.object.clone(), how: Coordinated::Repeated }
+    }
+
     /// Drops the [hidden retries](Object::without_hidden_retries) that keep tombstone GC from removing a linked key (R32).
     /// Returns false if the record has none, or no longer has the clock `seen`.
     ///

@@ -9,12 +9,14 @@
 //! 5. All attempts of a write have the same [dated](RequestId::dated) id. The ring keeps its newest traces, and in its
 //!    first slot the older trace with the latest date. So no dropped trace has a later date than the first slot, whatever
 //!    the clocks show. A retry without a trace is new if its date is later. Otherwise the retry is refused (R66).
+//!    A busy key would refuse many retries, so its replicas also keep its dropped ids in memory (`request/dropped.rs`).
 //! 6. A retry with an undated id is never refused. Once the key has forgotten the write, such a retry is a new write.
 //!
 //! A write can supersede siblings that its coordinator never had, because its context comes from another replica. So
 //! contexts carry traces too ([`crate::object::CausalContext`]). The ring buffer therefore depends on the clock alone:
 //! it is chosen from the traces of the superseded dots that the clock covers. This keeps objects with equal clocks equal.
 
+mod dropped;
 mod encoding;
 mod receipts;
 
@@ -24,6 +26,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
+pub use self::dropped::DroppedRequests;
 use self::receipts::Receipts;
 pub use self::receipts::{MAX_RECEIPTS, RECEIPT_AGE};
 use crate::codec;
@@ -137,6 +140,15 @@ impl RequestRing {
     /// No dropped trace has a later date than this. None if no dated trace was dropped.
     pub(crate) fn dropped_up_to(&self) -> Option<WallTime> {
         self.traces.first().filter(|_| self.traces.len() == RING_SIZE)?.request.date()
+    }
+
+    /// The traces that are kept for their age and not for their date, the oldest first.
+    fn newest(&self) -> &[RequestTrace] {
+        &self.traces[self.traces.len().saturating_sub(RING_SIZE - 1)..]
+    }
+
+    fn has_receipt(&self, trace: &RequestTrace) -> bool {
+        self.receipts().any(|receipt| receipt == trace)
     }
 
     /// Records that the write with this trace was retried.

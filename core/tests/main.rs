@@ -8,6 +8,7 @@ mod change;
 mod compat;
 mod completeness;
 mod datatype;
+mod dropped_requests;
 mod expiry;
 mod feed;
 mod get_machine;

@@ -22,7 +22,7 @@ mod early_sends;
 mod job;
 mod queue;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Instant;
 
@@ -31,6 +31,7 @@ use starling_core::ids::Birth;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::replica::{BatchContext, HintQuota};
 use starling_core::report::Refusal;
+use starling_core::request::DroppedRequests;
 use starling_core::ring::Ring;
 use tokio::sync::watch;
 
@@ -54,6 +55,7 @@ pub struct Writer {
     shared: Arc<Shared>,
     shard: usize,
     queue: JobReceiver,
+    dropped_requests: Mutex<DroppedRequests>,
     /// Dropping this tells the store that the writer has ended.
     _running: watch::Receiver<()>,
 }
@@ -111,7 +113,7 @@ impl Prepared {
 
 impl Writer {
     pub(crate) fn new(shared: Arc<Shared>, shard: usize, queue: JobReceiver, running: watch::Receiver<()>) -> Writer {
-        Writer { shared, shard, queue, _running: running }
+        Writer { shared, shard, queue, dropped_requests: Mutex::default(), _running: running }
     }
 
     /// Repeats the three steps until the queue is closed and empty. Blocks.
@@ -161,9 +163,12 @@ impl Writer {
         let (mut records, slots) = RecordBatch::load(&self.shared, ring, &gc, context, &keys);
         let limits_of = |bucket: &BucketName| settings.settings.in_effect(bucket).limits_or(limits.object);
         let mut early_sends = EarlySends::default();
-        let (jobs, acceptor) = (jobs.into_iter().zip(slots), &self.shared.acceptor.shards[self.shard]);
-        let outcomes =
-            jobs.map(|(job, at)| job.apply(at, &mut records, &mut early_sends, acceptor, limits_of)).collect();
+        let mut dropped = lock(&self.dropped_requests);
+        let acceptor = &self.shared.acceptor.shards[self.shard];
+        let jobs = jobs.into_iter().zip(slots);
+        let outcomes = jobs
+            .map(|(job, at)| job.apply(at, &mut records, &mut early_sends, &mut dropped, acceptor, limits_of))
+            .collect();
         let mut prepared = Prepared::of(records, outcomes, &self.shared.commits);
         if prepared.batch().is_some() && !self.shared.ended_histories.is_full() {
             prepared.sent = early_sends.births();

@@ -5,10 +5,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use starling_checker::Assertion::{ReplicasDiffer, StaleRead};
 use starling_client::Bucket;
 use starling_core::change::Change;
-use starling_tests::{Cluster, Load, Recorder, short_or_soak};
+use starling_tests::{Cluster, Load, Recorder, level, short_or_soak};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
@@ -18,6 +19,7 @@ use crate::network_partition::wait_seen;
 const VICTIMS: [&[usize]; 2] = [&[1], &[2, 5]];
 const LISTING_EVERY: Duration = Duration::from_millis(200);
 const LISTED_KEYS: usize = 10;
+const HOT_WRITERS: usize = 30;
 
 /// Clients with default settings. The test fails if one of their requests does.
 struct Clients {
@@ -112,6 +114,30 @@ async fn no_request_fails_while_a_node_or_a_zone_is_frozen() {
         wait_reunited(&cluster, victims).await;
     }
     clients.end(&mut cluster).await;
+}
+
+/// All writers wait for the frozen node, so their retries overtake each other.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_put_of_a_hot_key_fails_while_its_first_primary_is_frozen() {
+    let mut cluster = Cluster::start(5).await;
+    let client = cluster.client().await;
+    let frozen = cluster.primaries(&client, "scores", "top")[0];
+    let scores = client.bucket("scores").unwrap();
+    let write_often = || async {
+        for _ in 0..20 {
+            let context = scores.get("top").await.unwrap().context();
+            scores.put("top", "1").context(context).send().await.unwrap();
+        }
+    };
+    write_often().await;
+    let context = scores.put("top", "1").w(level("all")).await.unwrap().context();
+    cluster.pause(frozen);
+    let waiting = (0..HOT_WRITERS).map(|_| async {
+        scores.put("top", "1").context(context.clone()).send().await.unwrap();
+        write_often().await;
+    });
+    join_all(waiting).await;
+    cluster.resume(frozen);
 }
 
 /// The clients still reach the nodes that are cut off.

@@ -158,7 +158,10 @@ async fn a_late_retry_of_a_put_is_refused_and_revives_no_deleted_value() {
     let profiles = cluster.patient_client().await.bucket("profiles").unwrap();
     let request = profiles.put("ann", "old address").await.unwrap().request();
     update_often_and_delete(&profiles, "ann").await;
-    cluster.restart(3).await;
+    // n1 and n2 have the dropped ids only in memory.
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster.restart_all().await;
 
     let refused = cluster.direct(3).await.put(put_request("profiles", "ann", "old address", request)).await;
     assert!(matches!(&refused, Err(RequestError::Other(other)) if other.kind == REQUEST_FORGOTTEN), "{refused:?}");

@@ -107,7 +107,8 @@ async fn a_listing_asks_a_restarted_node_for_hints_that_it_has_not_announced_yet
 #[tokio::test(start_paused = true)]
 async fn a_listing_is_repeated_if_the_node_that_failed_holds_no_hints_any_more() {
     let node = TestNode::start().await;
-    let Placed { primaries, fallbacks, .. } = node.own_key();
+    let Placed { key, primaries, fallbacks, .. } = node.own_key();
+    node.make_sloppy(key.bucket()).await;
     node.announce_hints(&fallbacks[0], primaries.iter().map(|peer| peer.id));
     fallbacks[0].script().refusal = Some(Refusal::Stopping);
     assert!(matches!(timed(list(&node, 9)).await, (Err(RequestError::Incomplete(_)), 0)));

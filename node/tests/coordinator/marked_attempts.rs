@@ -57,8 +57,13 @@ async fn a_forgotten_write_is_not_applied_again_even_if_its_writers_clock_is_ahe
             node.write(write.clone()).await.unwrap();
         }
         overwrite(&node, &key, NOON.after(ms(5))).await;
-        assert_eq!(kind_of(node.write(marked(writes[0].clone())).await), REQUEST_FORGOTTEN);
+        assert!(node.write(marked(writes[0].clone())).await.unwrap().repeated, "the node has seen every write");
         assert_eq!(node.values(&key).await, ["latest"]);
+
+        let restarted = TestNode::start().await;
+        restarted.replicate(&key, &node.own_copy(&key).unwrap()).await;
+        assert_eq!(kind_of(restarted.write(marked(writes[0].clone())).await), REQUEST_FORGOTTEN);
+        assert_eq!(restarted.values(&key).await, ["latest"]);
     }
 }
 

@@ -7,7 +7,7 @@ use starling_proto::scan::{ScanPage, ScanRequest};
 
 use crate::clock::ms;
 use crate::mock_peer::SILENT;
-use crate::test_node::{NOON, Placed, TestNode, get, key, object, partitions};
+use crate::test_node::{Placed, TestNode, get, key, object, partitions};
 
 async fn scan(node: &TestNode, change: impl FnOnce(&mut ScanRequest)) -> ScanPage {
     let mut scan = ScanRequest::new("carts".parse().unwrap());
@@ -62,8 +62,7 @@ async fn a_primary_that_answers_pings_but_sends_no_keys_counts_towards_the_warni
     fallbacks[0].script().delay = SILENT;
     primaries[0].script().refusal = Some(Refusal::Overloaded);
     assert!(!scan(&node, only).await.options.may_be_incomplete, "a majority has every write of the default quorum");
-    let sloppy = [("pw".to_owned(), Some("0".to_owned()))].into();
-    node.node.cluster.store.change(move |store| store.set(key.bucket(), &sloppy, NOON)).await.unwrap();
+    node.make_sloppy(key.bucket()).await;
     primaries[0].script().refusal = None;
     assert!(!scan(&node, only).await.options.may_be_incomplete);
     primaries[0].script().refusal = Some(Refusal::Overloaded);

@@ -17,7 +17,7 @@ use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, RequestId, Run};
 use starling_core::kind::ValueKind;
 use starling_core::layout::{BucketRules, FirstLayout, Layout, Member};
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::{CausalContext, Object, SiblingMode, Value};
 use starling_core::quorum::Level;
 use starling_core::quorum::ReplicaCount;
@@ -191,6 +191,12 @@ impl TestNode {
         let peer = |id: &NodeId| self.peers.iter().find(|peer| peer.id == *id).cloned();
         let peers = |ids: &[NodeId]| ids.iter().filter_map(peer).collect();
         Placed { key, primaries: peers(list.primaries()), fallbacks: peers(list.fallbacks()) }
+    }
+
+    pub async fn make_sloppy(&self, bucket: &BucketName) {
+        let bucket = bucket.clone();
+        let sloppy = [("pw".to_owned(), Some("0".to_owned()))].into();
+        self.node.cluster.store.change(move |store| store.set(&bucket, &sloppy, NOON)).await.unwrap();
     }
 
     /// Gives this node a copy, as a primary.

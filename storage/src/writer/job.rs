@@ -11,6 +11,7 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::replica::{BatchContext, Confirmed, GcStep, Minted, Replica};
 use starling_core::report::{Refusal, Role};
+use starling_core::request::DroppedRequests;
 use starling_core::ring::Epoch;
 use starling_core::strict::{Declined, Vote};
 use starling_core::table_fence::Fence;
@@ -152,6 +153,7 @@ impl Job {
         at: Slot,
         records: &mut RecordBatch,
         early_sends: &mut EarlySends,
+        dropped: &mut DroppedRequests,
         acceptor: &Mutex<AcceptorShard>,
         limits: impl Fn(&BucketName) -> ObjectLimits,
     ) -> Outcome {
@@ -172,7 +174,7 @@ impl Job {
                 let limits = limits(self.key.bucket());
                 let minted = records.write(at, |replica, batch| {
                     let early = early.filter(|_| replica.may_send_before_sync(&write));
-                    let minted = replica.coordinate(batch, write, &limits)?;
+                    let minted = dropped.coordinate(&self.key, replica, batch, write, &limits)?;
                     let early = early.filter(|_| minted.how == Coordinated::Minted);
                     if let Some((caller, own)) = early.zip(replica.own_counter()) {
                         early_sends.push(caller, minted.clone(), own.birth);
@@ -182,8 +184,9 @@ impl Job {
                 Outcome::Minted(minted, reply)
             }
             Change::Merge { gc_fence, object, role, arrival, reply } => {
-                let merge =
-                    |replica: &mut Replica, batch: &mut BatchContext| replica.merge(batch, gc_fence, &object, role);
+                let merge = |replica: &mut Replica, batch: &mut BatchContext| {
+                    dropped.observe(&self.key, replica, |replica| replica.merge(batch, gc_fence, &object, role))
+                };
                 let merged = match arrival {
                     Arrival::Replicated => records.write(at, merge),
                     Arrival::BulkCopy => records.copy(at, &object, merge),

@@ -33,7 +33,7 @@ fn assert_final(reply: Reply, kind: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_that_the_key_has_forgotten_is_neither_applied_nor_called_a_failure() {
-    let cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
+    let mut cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
     let http = cluster.http(1);
     let [put, conditional, delete] = [1, 2, 3].map(dated_id);
     http.send("PUT", ALICE, &[(ID, &put), FIRST], "figs").await.expect(204);
@@ -43,7 +43,11 @@ async fn a_retry_that_the_key_has_forgotten_is_neither_applied_nor_called_a_fail
     http.send("DELETE", ALICE, &[(ID, &delete), FIRST], "").await.expect(204);
     http.send("DELETE", ALICE, &[(ID, &dated_id(4)), FIRST], "").await.expect(404);
     outlast_the_memory_of(http, ALICE).await;
+    // The nodes have the dropped ids only in memory.
+    cluster.kill_all();
+    cluster.restart_all().await;
 
+    let http = cluster.http(1);
     assert_final(http.send("PUT", ALICE, &[(ID, &put)], "figs").await, "request_forgotten");
     assert_final(http.send("PUT", ALICE, &[(ID, &conditional), if_match], "milk").await, "request_forgotten");
     assert_final(http.send("DELETE", ALICE, &[(ID, &delete)], "").await, "request_forgotten");

@@ -16,7 +16,7 @@ use crate::logs::Logs;
 use crate::run::Simulation;
 use crate::scenario::{ScalePhase, Scenario};
 use crate::transcript::{Transcript, Verbosity};
-use crate::workload;
+use crate::workload::{self, Sloppiness};
 
 use bounds::SERVICES;
 use traffic::Rates;
@@ -87,6 +87,8 @@ pub fn run(arguments: &Scale) -> anyhow::Result<bool> {
 fn measure(members: usize, arguments: &Scale) -> Measurement {
     let partitions = (members * PARTITIONS_PER_MEMBER).next_power_of_two() as u32;
     workload::set_partitions(PartitionCount::try_from(partitions).expect("a power of two"));
+    // Only the scans of sloppy buckets send pings.
+    workload::set_sloppiness(Sloppiness::Buckets);
     let transcript = Transcript::new(if arguments.trace { Verbosity::Main } else { Verbosity::Silent }, None);
     if arguments.trace {
         tracing::subscriber::set_global_default(Logs(transcript.clone())).expect("there is no other subscriber");

@@ -79,7 +79,7 @@ impl Run {
             quorums.iter().all(|layout| layout.is_met(pending.answered.iter().copied()))
         };
         let is_strict = is_met(Level::Quorum);
-        if is_strict || is_met(Level::Default) {
+        if is_strict || is_met(Level::SLOPPY) {
             let copies = pending
                 .preference
                 .primaries()

@@ -27,7 +27,7 @@ use crate::witness::QuorumSize;
 const TOO_MANY_SIBLINGS: &str = "read it and write a resolution";
 const UNLINKED_CONTEXT: &str = "comes from another cluster";
 /// The results of a bulk request have no codes either.
-const CONCURRENT: &str = "concurrent with another write";
+const CONCURRENT: &str = "has not confirmed its condition";
 const FORGOTTEN: &str = "cannot tell whether an earlier attempt";
 /// In one of this many runs, direct writes get a late request for a receipt. In the other runs, most keys have no receipt.
 const RUNS_PER_LATE_RECEIPTS: u64 = 9;
