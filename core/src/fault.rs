@@ -345,6 +345,8 @@ faults! {
     JudgeRetryOnOwnCopy = "judge-retry-on-own-copy",
     /// R66: a replica that has missed writes of a busy key trusts its memory of the ids that the key has dropped.
     OverlookMissedWrites = "overlook-missed-writes",
+    /// R66: a first attempt that has waited in a frozen node is applied without a look for its retries.
+    TrustDelayedAttempt = "trust-delayed-attempt",
     /// A coordinator stores a write although it knows that too few primaries are up.
     WriteWithoutPrimaries = "write-without-primaries",
 }

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use starling_checker::Assertion::{ReplicasDiffer, StaleRead};
 use starling_client::Bucket;
 use starling_core::change::Change;
-use starling_tests::{Cluster, Load, Recorder, level, short_or_soak};
+use starling_tests::{Cluster, Load, Recorder, level, short_or_soak, texts};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
@@ -19,7 +19,8 @@ use crate::network_partition::wait_seen;
 const VICTIMS: [&[usize]; 2] = [&[1], &[2, 5]];
 const LISTING_EVERY: Duration = Duration::from_millis(200);
 const LISTED_KEYS: usize = 10;
-const HOT_WRITERS: usize = 30;
+/// More than a key has receipts.
+const HOT_WRITERS: usize = 48;
 
 /// Clients with default settings. The test fails if one of their requests does.
 struct Clients {
@@ -118,13 +119,13 @@ async fn no_request_fails_while_a_node_or_a_zone_is_frozen() {
 
 /// All writers wait for the frozen node, so their retries overtake each other.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_put_of_a_hot_key_fails_while_its_first_primary_is_frozen() {
+async fn no_put_of_a_hot_key_fails_or_applies_twice_while_its_first_primary_is_frozen() {
     let mut cluster = Cluster::start(5).await;
     let client = cluster.client().await;
     let frozen = cluster.primaries(&client, "scores", "top")[0];
     let scores = client.bucket("scores").unwrap();
     let write_often = || async {
-        for _ in 0..20 {
+        for _ in 0..10 {
             let context = scores.get("top").await.unwrap().context();
             scores.put("top", "1").context(context).send().await.unwrap();
         }
@@ -137,7 +138,14 @@ async fn no_put_of_a_hot_key_fails_while_its_first_primary_is_frozen() {
         write_often().await;
     });
     join_all(waiting).await;
+    cluster.wait_noticed_dead(frozen).await;
+    let context = scores.get("top").await.unwrap().context();
+    scores.put("top", "last").context(context).await.unwrap();
+
+    // The node now reads the first attempts.
     cluster.resume(frozen);
+    cluster.wait_noticed_alive(frozen).await;
+    assert_eq!(texts(&scores.get("top").r(level("all")).await.unwrap()), ["last"]);
 }
 
 /// The clients still reach the nodes that are cut off.

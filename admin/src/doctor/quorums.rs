@@ -63,7 +63,8 @@ fn too_few_replicas(layout: &Layout) -> Option<Problem> {
         "each key has {}, so its default writes stop while one primary is down",
         plural(copies.get(), "replica")
     );
-    Some(Problem::warning(finding, "use at least three members and three replicas, or sloppy quorums"))
+    let or_sloppy = if layout.members().len() > copies.get() { ", or sloppy quorums" } else { "" };
+    Some(Problem::warning(finding, format!("use at least three members and three replicas{or_sloppy}")))
 }
 
 fn usual_copies(layout: &Layout) -> ReplicaCount {
@@ -186,6 +187,12 @@ mod tests {
             let text = findings(carts_with_replicas(replicas), &[]);
             assert!(text.contains(&format!("bucket carts {cause} so its writes stop")), "{text}");
         }
+    }
+
+    #[test]
+    fn a_cluster_without_fallbacks_is_not_told_to_use_sloppy_quorums() {
+        let text = findings(of_members(2), &[]);
+        assert!(text.contains("each key has 2 replicas") && !text.contains("sloppy"), "{text}");
     }
 
     #[test]

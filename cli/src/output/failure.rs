@@ -242,8 +242,8 @@ impl Failure {
             ErrorKind::Unsupported => failure.hint(advice),
             _ if is_forgotten => failure.hint(advice),
             _ if lacks_primaries => Failure { kind: Kind::TooFewPrimaries, ..failure }.hint(
-                "nothing was done: `starling cluster status` shows which nodes are down. With --sloppy, fallbacks take \
-                 the write, but reads may miss it until it is handed off",
+                "nothing was done: `starling cluster status` shows which nodes are down. `--w one` needs one primary, and \
+                 --sloppy none if the key has fallbacks. Reads may miss such a write until the primaries are back",
             ),
             _ => failure,
         }
@@ -393,10 +393,10 @@ fn after_a_missed_read(quorum: Quorum, counted: usize, replicas: &[ReplicaReport
         |replica: &ReplicaReport| replica.role != Role::Primary && replica.outcome == Outcome::NotFound;
     if quorum.is_sloppy() && replicas.iter().any(is_empty_fallback) {
         return "a fallback without a copy does not count, since the primaries may hold one: `starling cluster status` \
-                shows which nodes are down; try again when a primary is up";
+                shows which nodes are down; try again when they are up, or read a single replica with `--r one`";
     }
-    "try again, or ask for fewer replicas: `--r one` returns what one replica has, and --sloppy lets fallbacks answer. \
-     Both may miss acknowledged writes"
+    "try again, or ask for fewer replicas: `--r one` returns what one primary has. In a get, --sloppy also counts the \
+     fallbacks that hold the key. Both may miss acknowledged writes"
 }
 
 /// These messages contain their own advice.

@@ -95,6 +95,7 @@ export function nameBytes(name) {
  * @param {boolean | undefined} sloppy
  */
 export function primariesOf(type, given, sloppy) {
+  if (typeof (sloppy ?? false) !== "boolean") throw new InvalidRequest("sloppy must be true or false");
   if (!sloppy) return given;
   if (isStrictType(type)) {
     throw new InvalidRequest("a strict key always needs a majority of its primaries: leave out sloppy");

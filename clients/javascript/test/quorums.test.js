@@ -86,11 +86,12 @@ test("a default call names no option, and each write is a dated first attempt", 
   assert.equal(new Set(writes.map(({ headers }) => headers.get("idempotency-key"))).size, writes.length);
 });
 
-test("sloppy is refused beside primaries, and for strict keys", async () => {
+test("sloppy is refused beside primaries, as text, and for strict keys", async () => {
   const { client, requests } = scripted("invalid");
   const refusal = /InvalidRequest.*sloppy/;
   await assert.rejects(client.bucket("b").get("k", { pr: 1, sloppy: true }), refusal);
   await assert.rejects(client.bucket("b").delete("k", { pw: 2, sloppy: true }), refusal);
+  await assert.rejects(client.bucket("b").put("k", "v", { sloppy: "false" }), refusal);
   await assert.rejects(client.strict("b").put("k", "v", { sloppy: true }), refusal);
   await assert.rejects(client.strict("b").getMany(["k"], { sloppy: true }), refusal);
   assert.throws(() => client.orderedStrict("b").range("g", { sloppy: true }), refusal);

@@ -112,11 +112,12 @@ def test_a_default_call_names_no_option_and_each_write_is_a_dated_first_attempt(
     assert len({write.headers["idempotency-key"] for write in writes}) == len(writes)
 
 
-def test_sloppy_is_refused_beside_primaries_and_for_strict_keys():
+def test_sloppy_is_refused_beside_primaries_as_text_and_for_strict_keys():
     client, requests = scripted("invalid")
     calls = [
         lambda: client.bucket("b").get("k", pr=1, sloppy=True),
         lambda: client.bucket("b").delete("k", pw=2, sloppy=True),
+        lambda: client.bucket("b").put("k", "v", sloppy="false"),
         lambda: client.strict("b").put("k", "v", sloppy=True),
         lambda: client.strict("b").get_many(["k"], sloppy=True),
         lambda: client.ordered_strict("b").range("g", sloppy=True),

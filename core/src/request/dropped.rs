@@ -24,7 +24,7 @@ use crate::replica::{BatchContext, Minted, Rejected, Replica};
 use crate::tree::Fingerprint;
 use crate::wall::WallTime;
 
-/// The number of ids to keep. They take between 1 and 7 MiB. The id that was dropped first is forgotten first.
+/// The number of ids to keep. They take between 1 and 8 MiB. The id that was dropped first is forgotten first.
 const CAPACITY: usize = 32_768;
 /// A key is busy if its ring buffer covers less than this time. Clients retry sooner.
 const BUSY_WITHIN: Duration = Duration::from_secs(10);
@@ -134,6 +134,9 @@ impl DroppedRequests {
         memory.forgotten_up_to = memory.forgotten_up_to.max(date);
         if memory.dropped.is_empty() {
             self.keys.remove(&key);
+        } else if memory.dropped.len() < memory.dropped.capacity() / 4 {
+            // A key that was hot once would otherwise keep its allocation for as long as it has any id.
+            memory.dropped.shrink_to(2 * memory.dropped.len());
         }
     }
 }
@@ -190,4 +193,19 @@ fn kept_traces(object: &Object) -> Traces {
 
 fn new_dots(before: &Object, after: &Object) -> u64 {
     after.clock().entries().map(|(history, counter)| counter.saturating_sub(before.clock().counter(history))).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_has_cooled_down_frees_its_memory() {
+        let key = KeyHash(1);
+        let dropped = VecDeque::from(vec![(RequestId(1), ValueHash::of_tombstone()); CAPACITY]);
+        let memory = KeyMemory { dropped, ..KeyMemory::starting_at(&Object::default()) };
+        let mut requests = DroppedRequests { keys: [(key, memory)].into(), order: vec![key; CAPACITY].into() };
+        (1..CAPACITY).for_each(|_| requests.forget_oldest());
+        assert!(requests.keys[&key].dropped.capacity() < 8);
+    }
 }

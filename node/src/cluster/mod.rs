@@ -34,7 +34,7 @@ use arc_swap::ArcSwap;
 use starling_core::expiry::ExpiryTime;
 use starling_core::ids::NodeId;
 use starling_core::ring::Ring;
-use starling_core::wall::ClockSkew;
+use starling_core::wall::{ClockSkew, WallTime};
 use starling_gossip::{Peer, Standing, View};
 use starling_proto::compat::releases;
 use starling_proto::hello::{Class, Features, NodeIdentity};
@@ -50,6 +50,7 @@ use crate::cluster::watermarks::LivingWitness;
 use crate::config::{Config, TlsMode};
 use crate::local_store::LocalStore;
 use crate::runtime::jobs::Jobs;
+use crate::runtime::lock;
 use crate::runtime::stalls::Stalls;
 use crate::runtime::tasks::Tasks;
 
@@ -230,6 +231,14 @@ impl Cluster {
     /// The time by which this node decides what has expired (R12).
     pub fn expiry_time(&self) -> ExpiryTime {
         self.links.known_clocks(self.store.wall(), self.uptime()).into()
+    }
+
+    /// When the last stall of this process has ended, while calls that have waited through it may still be unread.
+    pub(crate) fn end_of_recent_stall(&self) -> Option<WallTime> {
+        let now = Instant::now();
+        let mut stalls = lock(&self.stalls);
+        stalls.tick(now);
+        stalls.catching_up_for(now).map(|time| self.store.wall().before(time))
     }
 
     /// The time since the start of this node, by a clock that nobody can set.

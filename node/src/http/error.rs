@@ -194,7 +194,8 @@ impl HttpError {
                 Effect::TryElsewhere if other.kind == TOO_FEW_PRIMARIES => {
                     // This node may be the one that is cut off, so a load balancer should choose a node again.
                     let refusal = HttpError::new(StatusCode::SERVICE_UNAVAILABLE, outcome, &error).closing();
-                    let advice = "Try another node, try again later, or add sloppy=true.";
+                    let advice =
+                        "Try another node, try again later, use w=one, or add sloppy=true if there are fallbacks.";
                     return refusal.with_kind(TOO_FEW_PRIMARIES).with_advice(advice);
                 }
                 Effect::TryElsewhere => return HttpError::unavailable(error),

@@ -30,7 +30,16 @@ impl Stalls {
 
     /// The earliest time at which a call may have reached this machine, if the node has begun the call at `began`.
     pub fn earliest_arrival(&self, began: Instant) -> Instant {
-        self.last.filter(|(_, ended)| began <= *ended + CATCH_UP).map_or(began, |(start, _)| start.min(began))
+        self.just_before(began).map_or(began, |(start, _)| start.min(began))
+    }
+
+    /// The time since the last stall, while the node may still read calls that have waited through that stall.
+    pub fn catching_up_for(&self, now: Instant) -> Option<Duration> {
+        self.just_before(now).map(|(_, ended)| now.saturating_duration_since(ended))
+    }
+
+    fn just_before(&self, now: Instant) -> Option<(Instant, Instant)> {
+        self.last.filter(|(_, ended)| now <= *ended + CATCH_UP)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use starling_core::datatype::{ONLY_FIELD, Update, UpdateAttempt};
+use starling_core::fault::{self, Fault};
 use starling_core::ids::RequestId;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::Value;
@@ -34,6 +35,14 @@ async fn overwrite(node: &TestNode, key: &ObjectKey, date: WallTime) {
         node.write(first_attempt(PutRequest { context, ..put(key, "latest") }, date)).await.unwrap();
     }
     settle().await;
+}
+
+/// The test node has no announcer, so it takes each long pause between writes for a stall.
+async fn catch_up(node: &TestNode) {
+    for _ in 0..4 {
+        node.write(put(&node.foreign_key().key, "pears")).await.unwrap();
+        tokio::time::sleep(ms(400)).await;
+    }
 }
 
 fn increment(node: &TestNode) -> PutRequest {
@@ -74,6 +83,7 @@ async fn only_a_marked_attempt_is_refused_for_its_date() {
     let ancient = first_attempt(put(&key, "apples"), NOON.before(Duration::from_hours(2)));
     assert_eq!(kind_of(node.write(marked(ancient.clone())).await), REQUEST_FORGOTTEN);
     overwrite(&node, &key, NOON).await;
+    catch_up(&node).await;
     let mut undated = put(&key, "figs");
     undated.options.is_retry = true;
     for write in [ancient, undated, marked(first_attempt(put(&key, "pears"), NOON.after(ms(1))))] {
@@ -100,6 +110,26 @@ async fn a_coordinator_that_has_missed_all_writes_judges_a_retry_on_a_majority_o
     primaries[0].script().delay = ms(1);
     let with_a_fallback = PutRequest { w: Level::All, pw: Level::Quorum, ..retry };
     assert_eq!(kind_of(node.write(with_a_fallback).await), REQUEST_FORGOTTEN);
+}
+
+/// The other primaries have applied the retry and many later writes while the node was frozen.
+#[tokio::test(start_paused = true)]
+async fn a_first_attempt_that_has_waited_through_a_stall_is_judged_like_a_retry() {
+    let other = TestNode::start().await;
+    let key = other.own_key().key;
+    let write = first_attempt(put(&key, "apples"), NOON);
+    other.write(write.clone()).await.unwrap();
+    overwrite(&other, &key, NOON.after(ms(5))).await;
+
+    let node = TestNode::start().await;
+    node.own_key().primaries.iter().for_each(|peer| peer.hold(&key, &other.own_copy(&key).unwrap()));
+    settle().await;
+    assert_eq!(kind_of(node.write(write.clone()).await), REQUEST_FORGOTTEN);
+    assert_eq!(node.values(&key).await, ["latest"]);
+
+    // No other test needs a first attempt to be marked, so the fault may stay on.
+    fault::switch_on(Fault::TrustDelayedAttempt);
+    assert!(!node.write(write).await.unwrap().repeated, "the fault applies the write twice");
 }
 
 #[tokio::test(start_paused = true)]

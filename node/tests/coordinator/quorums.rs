@@ -35,6 +35,17 @@ async fn a_write_is_refused_before_it_is_stored_once_gossip_and_the_connections_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refusal_offers_no_sloppy_quorum_if_every_member_is_a_primary() {
+    let node = TestNode::of_three().await;
+    for peer in &node.peers {
+        node.gossip(peer, |peer| peer.alive = false);
+        node.open_breaker(peer).await;
+    }
+    let refusal = node.write(put(&node.own_key().key, "pears")).await.unwrap_err().to_string();
+    assert!(refusal.contains("no fallbacks") && !refusal.contains("sloppy"), "{refusal}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_get_returns_a_write_of_one_primary_only_once_a_majority_has_it_and_does_not_wait_for_the_third() {
     let node = TestNode::start().await;
     let Placed { key, primaries, .. } = node.own_key();

@@ -72,6 +72,8 @@ class Operations:
 
     def primaries(self, given: Quorum | None, sloppy: bool) -> Quorum | None:
         """The `pr` or the `pw` of a request. A sloppy quorum needs no primary, so fallbacks count."""
+        if not isinstance(sloppy, bool):
+            raise InvalidRequest(f"sloppy must be True or False, not a {type(sloppy).__name__}")
         if not sloppy:
             return given
         if self.is_strict:

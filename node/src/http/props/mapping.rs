@@ -130,6 +130,7 @@ impl Properties {
                 // it has no effect.
                 ("dvv_enabled", _) if *value == json!(false) && rules.mode == SiblingMode::LastWriteWins => {}
                 ("dvv_enabled", _) => note(name, "is always true".to_owned()),
+                ("sloppy", _) => note(name, r#"set "pr":0 and "pw":0 instead"#.to_owned()),
                 ("name", _) => note(name, "a bucket cannot be renamed: leave this out".to_owned()),
                 _ => match can_ignore(name, value) {
                     Some(true) => {}

@@ -267,9 +267,12 @@ impl Task {
     /// This node may be the one that is cut off, so the client tries other nodes.
     fn too_few_primaries(&self, cluster: &Cluster, Shortage { needed, up, down }: &Shortage) -> RequestError {
         let down = cluster.names_in(&self.request.ring, down).join(", ");
+        let layout = self.request.ring.read();
+        let has_fallbacks = layout.members().len() > layout.primaries_of(&self.key).len();
+        let choice = if has_fallbacks { "A sloppy quorum lets fallbacks take it" } else { "The key has no fallbacks" };
         let message = format!(
             "too few primaries are up: {up} of the {needed} that the write needs; {} cannot reach {down}. Nothing was \
-             written. With a sloppy quorum, fallbacks take the write, but reads can miss it until it is handed off",
+             written. {choice}",
             cluster.config.name
         );
         RequestError::other(TOO_FEW_PRIMARIES, Effect::TryElsewhere, message)

@@ -97,6 +97,7 @@ impl Coordinator {
     /// [`RequestError`].
     pub async fn put_forwarded(self: Arc<Self>, request: Request, put: PutRequest) -> Result<PutReply, RequestError> {
         self.check_forwarded(&request, &put)?;
+        let put = self.mark_if_delayed(&request, put);
         self.route(&mut self.begin_route(Origin::Peer, request, put)?, None).await
     }
 
@@ -110,6 +111,7 @@ impl Coordinator {
             return self.strict_put(request, put).boxed().await;
         }
         let had_context = put.context.is_some();
+        let put = self.mark_if_delayed(&request, put);
         let put = self.read_before_write(&request, put, present).await?;
         let mut route = self.begin_route(Origin::Client, request, put)?;
         let reply = self.route(&mut route, None).await;

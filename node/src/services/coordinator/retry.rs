@@ -19,6 +19,23 @@ impl Coordinator {
         is_judged.then(|| now.before(self.cluster.config.reap_after))
     }
 
+    /// Marks a first attempt that has waited for this node during a stall. Its client has probably retried it elsewhere, and
+    /// the key keeps too few receipts for all writes that can wait for one node.
+    ///
+    /// Conditional writes and updates of typed keys are not retried while their first primary is silent. A write below a
+    /// majority must not depend on the read that judges a marked attempt.
+    pub(super) fn mark_if_delayed(&self, request: &Request, mut put: PutRequest) -> PutRequest {
+        let Some(stall_ended) = self.cluster.end_of_recent_stall() else { return put };
+        let is_delayed = put.request_id.date().is_some_and(|date| date < stall_ended);
+        let is_plain = put.condition.is_none() && !put.key.bucket().properties().has_entries();
+        let copies = request.ring.read().replicas_of(put.key.bucket());
+        let has_majority = self.write_quorum(request, &put).is_ok_and(|quorum| quorum.has_majority_of(copies));
+        if is_delayed && is_plain && has_majority && !fault::is_on(Fault::TrustDelayedAttempt) {
+            put.options.first_attempt = false;
+        }
+        put
+    }
+
     /// Whether the write could take effect twice if this node's copy lacks an earlier attempt. A plain write with an undated
     /// id needs no read, because its receipt hides all attempts but one.
     pub(super) fn must_look_for_attempts(&self, put: &PutRequest) -> bool {

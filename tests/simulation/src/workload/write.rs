@@ -178,13 +178,14 @@ impl WorkloadClient {
             .await;
     }
 
+    /// Returns whether the write was acknowledged.
     pub(super) async fn make_attempts(
         &mut self,
         parameters: &Parameters,
         mut write: WriteRequest,
         Attempts { direct, most, longest_pause }: Attempts,
         rng: &mut SimRng,
-    ) {
+    ) -> bool {
         let invoked = time::now().0;
         let repeats_acknowledged = rng.random_bool(0.05);
         let mut result = WriteResult::NotApplied;
@@ -227,7 +228,9 @@ impl WorkloadClient {
             self.repeat_later(write.next_attempt(parameters), rng);
         }
         let time_limit = parameters.timeout.max(DIRECT_TIMEOUT) * attempts + paused;
+        let is_acknowledged = matches!(result, WriteResult::Acknowledged { .. });
         self.log_write(parameters, invoked, time_limit, direct, write, result);
+        is_acknowledged
     }
 
     pub(super) fn any_member(&self, rng: &mut SimRng) -> HostId {
@@ -261,7 +264,7 @@ impl WorkloadClient {
     }
 
     /// The request must change no value, so it is not logged.
-    fn send_later(&self, node: HostId, put: PutRequest, pause: Duration) {
+    pub(super) fn send_later(&self, node: HostId, put: PutRequest, pause: Duration) {
         if time::now() + pause >= self.scenario.load_end() {
             return;
         }

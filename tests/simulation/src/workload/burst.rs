@@ -1,0 +1,48 @@
+//! Overwrites a key so quickly that it drops a write's id before the write's retry arrives (R66).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use starling_core::quorum::Level;
+use starling_core::request::RING_SIZE;
+
+use super::write::{Attempts, WriteRequest};
+use super::{Levels, Parameters, WorkloadClient, has_sloppy_buckets};
+use crate::kernel::network::HostId;
+use crate::kernel::rng::SimRng;
+
+/// One in this many runs has bursts, because they double the operations of a run.
+const RUNS_PER_BURSTS: u64 = 8;
+const WRITES: usize = RING_SIZE + 4;
+
+impl WorkloadClient {
+    pub(super) fn has_bursts(&self) -> bool {
+        self.scenario.seed.is_multiple_of(RUNS_PER_BURSTS) && !has_sloppy_buckets()
+    }
+
+    /// Repeats the first write of the burst at every member. A primary that is cut off from the coordinator has missed the
+    /// burst, and the other primaries have seen all of it.
+    pub(super) async fn burst(&mut self, number: usize, rng: &mut SimRng) {
+        let drawn = self.draw_parameters(&number.to_string(), rng);
+        let levels = Levels { replicas: Level::Default, primaries: Level::Default };
+        let direct = Some(self.any_member(rng));
+        let mut first = None;
+        for step in 0..WRITES {
+            let label = format!("{}s{step}", drawn.label);
+            let parameters = Parameters { levels, ttl: None, is_conditional: false, label, ..drawn.clone() };
+            if self.known_context(&drawn.key).is_none() || step % 4 == 0 {
+                self.read(&parameters, false).await;
+            }
+            let value = Some(Bytes::from(parameters.label.clone()));
+            let write = WriteRequest::draw(&parameters, value, self.known_context(&drawn.key), rng);
+            first.get_or_insert_with(|| write.next_attempt(&parameters));
+            let attempts = Attempts { direct, most: 1, longest_pause: Duration::ZERO };
+            if !self.make_attempts(&parameters, write, attempts, rng).await {
+                return;
+            }
+        }
+        let Some(mut retry) = first.filter(|put| put.request_id.date().is_some()) else { return };
+        retry.options.first_attempt = false;
+        (0..self.scenario.members).for_each(|node| self.send_later(HostId(node), retry.clone(), Duration::ZERO));
+    }
+}
