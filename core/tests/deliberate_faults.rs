@@ -9,7 +9,7 @@ use starling_core::fault::{Fault, switch_on};
 use starling_core::kind::ValueKind;
 use starling_core::strict::MAX_RECEIPTS;
 use support::causality_model::{CausalityModel, Step, What};
-use support::{expiry_model, gc_model, get_model, paxos_model, put_model, ring_model, routing_model};
+use support::{expiry_model, gc_model, get_model, paxos_model, put_model, retry_model, ring_model, routing_model};
 
 /// Each model has this many numbered scenarios to notice a fault.
 const SCENARIOS: u32 = 60_000;
@@ -65,6 +65,8 @@ fn the_models_notice_deliberate_faults() {
     assert!(violation(fault, Just(steps), run).contains("was never rolled back"));
     let fault = Fault::ForgetSilentForward;
     println!("{fault}: {}", violation(fault, routing_model::scenarios(), routing_model::Scenario::run));
+    let fault = Fault::OverlookMissedWrites;
+    println!("{fault}: {}", violation(fault, retry_model::scenarios(), retry_model::Scenario::run));
     let fault = Fault::ForgetfulAcceptor;
     println!("{fault}: {}", violation(fault, paxos_model::scenarios(), paxos_model::Scenario::run));
     let ring_faults = [

@@ -13,6 +13,7 @@ pub mod put_model;
 pub mod reachable;
 pub mod region_model;
 pub mod replica;
+pub mod retry_model;
 pub mod ring_model;
 pub mod rings;
 pub mod routing_model;

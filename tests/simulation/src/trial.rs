@@ -10,7 +10,8 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 29] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 30] = [
+    (Fault::OverlookMissedWrites, "core/tests/deliberate_faults.rs"),
     (Fault::TrustDelayedAttempt, "node/tests/coordinator/marked_attempts.rs"),
     (Fault::IgnoreTableLease, "dynamodb/tests/deliberate_faults.rs"),
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
@@ -66,14 +67,14 @@ const SLOW_TO_FIND: [Fault; 18] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 62] = [
-    (Fault::ReadBeforeSync, 62),
+const KNOWN_SEEDS: [(Fault, u64); 66] = [
+    (Fault::ReadBeforeSync, 63),
     (Fault::MintAfterRestore, 35),
-    (Fault::BatchFromOneBase, 80),
-    (Fault::DropMarkerUnseen, 95),
+    (Fault::BatchFromOneBase, 82),
+    (Fault::DropMarkerUnseen, 108),
     (Fault::DropCopyForDeparted, 2),
     (Fault::NeverRetry, 16),
-    (Fault::WallStampOnly, 5),
+    (Fault::WallStampOnly, 8),
     (Fault::NeverWaitForRepair, 28),
     (Fault::CountRebuilding, 5),
     (Fault::SwitchBeforeCopied, 8),
@@ -82,21 +83,21 @@ const KNOWN_SEEDS: [(Fault, u64); 62] = [
     (Fault::NeverCompare, 38),
     (Fault::ConfirmByOldRing, 2),
     (Fault::GcByAge, 4),
-    (Fault::AgreeWithoutSeek, 44),
-    (Fault::ReviveDeparted, 15),
+    (Fault::AgreeWithoutSeek, 99),
+    (Fault::ReviveDeparted, 41),
     (Fault::ExpireByWriting, 5),
     (Fault::HideByOwnClock, 5),
     (Fault::LookUpOnce, 16),
     (Fault::ForgetAddresses, 6),
     (Fault::AcknowledgeWholeBulk, 15),
-    (Fault::ScanOwnCopy, 71),
-    (Fault::ShortRead, 4),
+    (Fault::ScanOwnCopy, 392),
+    (Fault::ShortRead, 5),
     (Fault::RangeFromOneCopy, 101),
-    (Fault::DeleteRangeFromQuorum, 17),
+    (Fault::DeleteRangeFromQuorum, 19),
     (Fault::DropNamedKey, 5),
     (Fault::TrustOmittedTombstones, 5),
     (Fault::FeedSkipsTrimmed, 23),
-    (Fault::FeedSkipsUnread, 127),
+    (Fault::FeedSkipsUnread, 158),
     (Fault::FeedSkipsReaped, 39),
     (Fault::FeedForgetsDeparted, 22),
     (Fault::RepeatIncrement, 2),
@@ -106,11 +107,11 @@ const KNOWN_SEEDS: [(Fault, u64); 62] = [
     (Fault::RestartEpochs, 5),
     (Fault::CountCopyAsVote, 18),
     (Fault::CollectUnchosen, 4),
-    (Fault::VoteWhileRebuilding, 44),
-    (Fault::DamagedIsAbsent, 17),
+    (Fault::VoteWhileRebuilding, 46),
+    (Fault::DamagedIsAbsent, 36),
     (Fault::NeverClose, 46),
     (Fault::TakeLockEarly, 3),
-    (Fault::ShipAnyCopy, 44),
+    (Fault::ShipAnyCopy, 57),
     (Fault::ShipAfterRemoval, 3),
     (Fault::SurveyOfQuorum, 11),
     (Fault::IgnoreCommitCount, 3),
@@ -123,12 +124,16 @@ const KNOWN_SEEDS: [(Fault, u64); 62] = [
     (Fault::RangeIgnoresIntent, 7),
     (Fault::DeleteChangedObject, 3),
     (Fault::FullDiskRefusesResolve, 2),
-    (Fault::RepeatPrepareWithoutCut, 29),
+    (Fault::RepeatPrepareWithoutCut, 31),
     (Fault::TrustClosedCut, 6),
-    (Fault::JoinEarlierCut, 3),
+    (Fault::JoinEarlierCut, 8),
     (Fault::GetGoesBack, 12),
     (Fault::IncompletePageAccepted, 19),
     (Fault::ApplyForgottenRetry, 15),
+    (Fault::ListTooLittle, 2),
+    (Fault::CountFallbackNotfound, 2),
+    (Fault::IgnoreVerdicts, 3),
+    (Fault::JudgeRetryOnOwnCopy, 4),
 ];
 
 /// The distance between the first seeds of two searches.

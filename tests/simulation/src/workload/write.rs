@@ -402,6 +402,8 @@ pub fn combine(earlier: WriteResult, latest: WriteResult) -> WriteResult {
         (acknowledged @ WriteResult::Acknowledged { .. }, _) | (_, acknowledged @ WriteResult::Acknowledged { .. }) => {
             acknowledged
         }
+        // Only this workload repeats a loser, so the refusal of that repetition needs no excuse.
+        (WriteResult::Concurrent, WriteResult::Forgotten) => WriteResult::Concurrent,
         (_, uncertain @ (WriteResult::Unknown | WriteResult::Forgotten | WriteResult::Concurrent))
         | (uncertain @ (WriteResult::Unknown | WriteResult::Forgotten | WriteResult::Concurrent), _) => uncertain,
         (WriteResult::ConditionNotMet, _) | (_, WriteResult::ConditionNotMet) => WriteResult::ConditionNotMet,
