@@ -131,7 +131,7 @@ const KNOWN_SEEDS: [(Fault, u64); 66] = [
     (Fault::IncompletePageAccepted, 19),
     (Fault::ApplyForgottenRetry, 15),
     (Fault::ListTooLittle, 2),
-    (Fault::CountFallbackNotfound, 2),
+    (Fault::CountFallbackNotFound, 2),
     (Fault::IgnoreVerdicts, 3),
     (Fault::JudgeRetryOnOwnCopy, 4),
 ];
