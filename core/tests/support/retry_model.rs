@@ -1,4 +1,5 @@
 //! Three primaries write one busy key, miss each other's writes, and judge retries (R66).
+#![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
 use std::collections::BTreeMap;
 
