@@ -138,13 +138,13 @@ async fn no_put_of_a_hot_key_fails_or_applies_twice_while_its_first_primary_is_f
         write_often().await;
     });
     join_all(waiting).await;
-    cluster.wait_noticed_dead(frozen).await;
+    wait_seen(&cluster, &others_than(&[frozen]), &[frozen], false).await;
     let context = scores.get("top").await.unwrap().context();
     scores.put("top", "last").context(context).await.unwrap();
 
     // The node now reads the first attempts.
     cluster.resume(frozen);
-    cluster.wait_noticed_alive(frozen).await;
+    wait_reunited(&cluster, &[frozen]).await;
     assert_eq!(texts(&scores.get("top").r(level("all")).await.unwrap()), ["last"]);
 }
 

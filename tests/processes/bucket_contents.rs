@@ -102,7 +102,7 @@ async fn a_drop_beside_an_unreachable_member_warns_of_weak_writes() {
     cluster.kill(3);
     cluster.wait_noticed_dead(3).await;
     let output = cli.0.run(&["bucket", "drop", "carts", "-y"]);
-    assert!(output.code == Some(0) && output.stderr.contains("written with `w=one`"), "{}", output.stderr);
+    assert!(output.code == Some(0) && output.stderr.contains("writes with `w=one`"), "{}", output.stderr);
 }
 
 #[tokio::test(flavor = "multi_thread")]
