@@ -1,10 +1,10 @@
 """Sloppy quorums, incomplete pages and the ids of writes, as the requests that a node receives."""
 
 import asyncio
+import contextlib
 import json
 import re
 import time
-import contextlib
 import uuid
 
 import httpx
