@@ -1,6 +1,6 @@
 """A program with a bug that only faults reveal: it repeats an increment that may have counted already.
 
-    starling chaos run --faults partition --nodes 3 --seed 3 -- python examples/retried_increment.py
+    starling chaos run --faults pause --nodes 3 --seed 3 -- python examples/retried_increment.py
 
 With the argument `fixed`, it uses a strict key, whose adds the client can repeat safely.
 """

@@ -52,10 +52,14 @@ def test_the_guide_shows_the_code_of_the_example():
 
 
 def test_a_retried_increment_is_caught_and_its_cure_passes():
-    caught = under_chaos("partition", EXAMPLE)
+    # A paused node applies about half of the increments that have waited for it, so a run can miss the bug.
+    for _ in range(5):
+        caught = under_chaos("pause", EXAMPLE)
+        if caught.returncode != 0:
+            break
     assert caught.returncode == 10, caught.stdout + caught.stderr
     assert int(re.search(r"the count is (\d+)", caught.stdout)[1]) > 400
-    cured = under_chaos("partition", EXAMPLE, "fixed")
+    cured = under_chaos("pause", EXAMPLE, "fixed")
     assert cured.returncode == 0, cured.stdout + cured.stderr
 
 

@@ -59,7 +59,7 @@ BEYOND_SCHEMAS = [
     # What a write may contain depends on the type of its bucket, and a confirmation needs a header.
     r"the update is (wrong|empty)|counters, sets and maps (are changed|have no)|64 bits|confirm=true needs",
     # Strict keys and locks refuse some writes.
-    r"cannot be exact|If-None-Match needs|a lock cannot be put",
+    r"cannot be exact|If-None-Match needs|a lock cannot be put|leave sloppy=true out",
     # Properties depend on the cluster, and on each other.
     r'^\{"errors":',
 ]
@@ -121,6 +121,9 @@ def test_a_node_serves_the_document(cluster: Cluster) -> None:
 def test_generated_requests_get_documented_answers(case: schemathesis.Case, cluster: Cluster, node: int) -> None:
     for name, _ in FILLERS.intersection((name, str(value)) for name, value in case.headers.items()):
         del case.headers[name]
+    # `sloppy=true` excludes `pr` and `pw`, so most requests would fail for that reason.
+    if str(case.query.get("sloppy")).lower() == "true" and {"pr", "pw"}.intersection(case.query):
+        del case.query["sloppy"]
     # A request for the feed waits only after a valid cursor, and no generated cursor has the right checksum.
     check(case, case.call(base_url=cluster.urls[node], timeout=60))
 
