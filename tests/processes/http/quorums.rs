@@ -61,6 +61,19 @@ async fn without_a_majority_of_primaries_only_sloppy_requests_succeed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_delete_answers_404_only_once_a_majority_has_the_tombstone() {
+    let mut cluster = Cluster::start_without_anti_entropy(3).await;
+    cluster.http(1).put(&format!("{ALICE}?w=all"), "figs").await.expect(204);
+    cluster.kill_noticed(&[2, 3]).await;
+    cluster.http(1).delete(&format!("{ALICE}?r=one&w=one")).await.expect(204);
+    cluster.restart(2).await;
+    cluster.http(1).delete(ALICE).await.expect(404);
+    cluster.kill(1);
+    cluster.restart(3).await;
+    cluster.http(3).get(ALICE).await.expect(404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_properties_make_a_bucket_sloppy_and_survive_a_round_trip() {
     let mut cluster = Cluster::start_with_flags(5, &PATIENT_NODES).await;
     let http = cluster.http(1);
