@@ -242,8 +242,9 @@ impl Failure {
             ErrorKind::Unsupported => failure.hint(advice),
             _ if is_forgotten => failure.hint(advice),
             _ if lacks_primaries => Failure { kind: Kind::TooFewPrimaries, ..failure }.hint(
-                "nothing was done: `starling cluster status` shows which nodes are down. `--w one` needs one primary, and \
-                 --sloppy none if the key has fallbacks. Reads may miss such a write until the primaries are back",
+                "nothing was done: `starling cluster status` shows which nodes are down. With `--w one`, a write needs one \
+                 primary. With --sloppy, it needs no primary if the key has fallbacks. With either option, reads may miss \
+                 the write until the primaries are back",
             ),
             _ => failure,
         }

@@ -233,7 +233,7 @@ impl Cluster {
         self.links.known_clocks(self.store.wall(), self.uptime()).into()
     }
 
-    /// When the last stall of this process has ended, while calls that have waited through it may still be unread.
+    /// The time at which the last stall of this process ended. `None` once the node has had time to read all waiting calls.
     pub(crate) fn end_of_recent_stall(&self) -> Option<WallTime> {
         let now = Instant::now();
         let mut stalls = lock(&self.stalls);

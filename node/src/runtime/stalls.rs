@@ -33,7 +33,7 @@ impl Stalls {
         self.just_before(began).map_or(began, |(start, _)| start.min(began))
     }
 
-    /// The time since the last stall, while the node may still read calls that have waited through that stall.
+    /// The time since the last stall ended. `None` if there was no stall within [`CATCH_UP`].
     pub fn catching_up_for(&self, now: Instant) -> Option<Duration> {
         self.just_before(now).map(|(_, ended)| now.saturating_duration_since(ended))
     }

@@ -269,7 +269,11 @@ impl Task {
         let down = cluster.names_in(&self.request.ring, down).join(", ");
         let layout = self.request.ring.read();
         let has_fallbacks = layout.members().len() > layout.primaries_of(&self.key).len();
-        let choice = if has_fallbacks { "A sloppy quorum lets fallbacks take it" } else { "The key has no fallbacks" };
+        let choice = if has_fallbacks {
+            "With a sloppy quorum, fallbacks can take the write"
+        } else {
+            "The key has no fallbacks"
+        };
         let message = format!(
             "too few primaries are up: {up} of the {needed} that the write needs; {} cannot reach {down}. Nothing was \
              written. {choice}",

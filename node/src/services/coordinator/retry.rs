@@ -19,11 +19,11 @@ impl Coordinator {
         is_judged.then(|| now.before(self.cluster.config.reap_after))
     }
 
-    /// Marks a first attempt that has waited for this node during a stall. Its client has probably retried it elsewhere, and
-    /// the key keeps too few receipts for all writes that can wait for one node.
+    /// Marks a first attempt as a retry if it has waited for this node during a stall. Its client has probably retried it
+    /// elsewhere, and the key keeps too few receipts for all writes that can wait for one node.
     ///
-    /// Conditional writes and updates of typed keys are not retried while their first primary is silent. A write below a
-    /// majority must not depend on the read that judges a marked attempt.
+    /// Conditional writes and updates of typed keys stay unmarked, because they are not retried while their first primary is
+    /// silent. A write whose quorum is below a majority also stays unmarked, because a retry has to read a majority.
     pub(super) fn mark_if_delayed(&self, request: &Request, mut put: PutRequest) -> PutRequest {
         let Some(stall_ended) = self.cluster.end_of_recent_stall() else { return put };
         let is_delayed = put.request_id.date().is_some_and(|date| date < stall_ended);

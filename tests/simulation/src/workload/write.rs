@@ -402,7 +402,7 @@ pub fn combine(earlier: WriteResult, latest: WriteResult) -> WriteResult {
         (acknowledged @ WriteResult::Acknowledged { .. }, _) | (_, acknowledged @ WriteResult::Acknowledged { .. }) => {
             acknowledged
         }
-        // Only this workload repeats a loser, so the refusal of that repetition needs no excuse.
+        // Real clients do not repeat a write that has lost a race, so the first answer is the one that needs an excuse.
         (WriteResult::Concurrent, WriteResult::Forgotten) => WriteResult::Concurrent,
         (_, uncertain @ (WriteResult::Unknown | WriteResult::Forgotten | WriteResult::Concurrent))
         | (uncertain @ (WriteResult::Unknown | WriteResult::Forgotten | WriteResult::Concurrent), _) => uncertain,
