@@ -17,8 +17,11 @@
 //!    While the ring changes, the result has to reach a quorum in each layout that receives writes. Such a read starts
 //!    its repairs after twice the time that its quorum took to reply, so a slow third primary hardly delays it. Replicas
 //!    that reply or are repaired after that still count.
-//! 6. If the repairs fail, for example on full disks, a quorum of primaries with equal copies can still give the result.
-//!    It has every acknowledged write, and the writes that it lacks are left out.
+//! 6. A *settled copy* includes the replies of a read quorum, and a quorum holds it already. If three primaries reply with
+//!    versions 4, 5 and 6, then version 5 is settled. It has every acknowledged write, so it is the result if the repairs
+//!    fail, for example on full disks.
+//! 7. The replicas of a [hot](Object::is_hot) key differ because writes are in flight, and each write carries the whole
+//!    object. So a read of such a key returns a settled copy if there is one, and repairs only what its answer needs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -255,11 +258,12 @@ impl GetMachine {
             return;
         }
         let object = object.unwrap_or_default();
-        let is_kept = self.waits_for_repair() && self.replies.iter().all(|reply| reply.clock != *object.clock());
-        let reply = Reply { from, standing, clock: object.clock().clone(), object: is_kept.then(|| object.clone()) };
         if self.phase == Phase::Reading {
             self.merged.merge(&object);
-        } else {
+        }
+        let is_kept = self.waits_for_repair() && self.replies.iter().all(|reply| reply.clock != *object.clock());
+        let reply = Reply { from, standing, clock: object.clock().clone(), object: is_kept.then_some(object) };
+        if self.phase != Phase::Reading {
             // The reply is too late for the result, but the replica can still be repaired.
             self.left_out.push(from);
             self.repair_if_stale(&reply, actions);
@@ -298,6 +302,9 @@ impl GetMachine {
     fn advance(&mut self, now: Duration, actions: &mut Vec<Action>) {
         if self.phase == Phase::Reading && self.may_answer(now) && self.needs_no_repair() {
             self.answer(now, true, actions);
+        }
+        if self.waits_only_for_repair(now) && self.plan.hinted.is_empty() && self.is_hot() {
+            self.answer_with_settled_copy(now, actions);
         }
         if self.phase == Phase::Reading && self.can_begin_repairs(now) {
             self.begin_repairs(actions);
@@ -417,7 +424,14 @@ impl GetMachine {
     /// repaired, because it would then have a hint to deliver.
     fn to_be_repaired_as(&self, reply: &Reply) -> Option<Role> {
         let role = self.attempts.iter().find(|attempt| attempt.node == reply.from).map(|attempt| attempt.role);
-        role.filter(|role| self.is_stale(reply) && (*role == Role::Primary || !reply.clock.is_empty()))
+        let is_left_to_writes = self.answered && self.is_hot();
+        role.filter(|role| {
+            self.is_stale(reply) && !is_left_to_writes && (*role == Role::Primary || !reply.clock.is_empty())
+        })
+    }
+
+    fn is_hot(&self) -> bool {
+        self.merged.is_hot(self.plan.wall)
     }
 
     fn has_to_repair(&self) -> bool {
@@ -432,30 +446,42 @@ impl GetMachine {
         self.attempts.iter().any(|attempt| attempt.repair == Repair::Sent)
     }
 
-    /// Answers with the copy on which a quorum of primaries agrees, or fails.
+    /// Answers with a settled copy if the repairs have failed. Otherwise the read fails.
     fn answer_without_repair(&mut self, now: Duration, actions: &mut Vec<Action>) {
-        let Some((object, counted)) = self.agreed_copy() else { return self.answer(now, false, actions) };
+        if self.phase == Phase::Repairing {
+            self.answer_with_settled_copy(now, actions);
+        }
+        self.answer(now, false, actions);
+    }
+
+    /// Does nothing if no copy is settled.
+    fn answer_with_settled_copy(&mut self, now: Duration, actions: &mut Vec<Action>) {
+        let Some(object) = self.settled_copy().cloned() else { return };
         self.answered = true;
-        let left_out = self.replies.iter().filter(|reply| reply.clock != *object.clock()).map(|reply| reply.from);
-        let left_out = left_out.collect();
+        let counted = self.tally_of_replies(|clock| clock.covers_all(object.clock()));
+        let left_out = self.replies.iter().filter(|reply| !object.clock().covers_all(&reply.clock));
+        let left_out = left_out.map(|reply| reply.from).collect();
         let replicas = self.attempts.reports(now);
         actions.push(Action::Answer(Answer { met: true, object, counted, replicas, left_out }));
     }
 
     /// While the ring changes, the copy would have to be in the other layouts too, so there is none.
-    fn agreed_copy(&self) -> Option<(Object, Tally)> {
-        let GetPlan { quorum, repair_quorums, .. } = &self.plan;
-        if quorum.is_sloppy() || !repair_quorums.is_empty() || self.phase != Phase::Repairing {
-            return None;
-        }
-        let with_holders = |object: &Object| {
-            let has_it = |attempt: &&Attempt| {
-                self.replies.iter().any(|reply| reply.from == attempt.node && reply.clock == *object.clock())
-            };
-            (object.clone(), tally(self.counting().filter(has_it)))
+    fn settled_copy(&self) -> Option<&Object> {
+        let GetPlan { quorum, holders, repair_quorums, .. } = &self.plan;
+        let holders = holders.filter(|_| !quorum.is_sloppy() && repair_quorums.is_empty())?;
+        let is_settled = |copy: &&Object| {
+            let included = self.tally_of_replies(|clock| copy.clock().covers_all(clock));
+            let holding = self.tally_of_replies(|clock| clock.covers_all(copy.clock()));
+            quorum.is_met(included) && holders.is_met(holding)
         };
-        let copies = self.replies.iter().filter_map(|reply| reply.object.as_ref());
-        copies.map(with_holders).find(|(_, holders)| quorum.is_met(*holders))
+        self.replies.iter().filter_map(|reply| reply.object.as_ref()).find(is_settled)
+    }
+
+    /// The attempts that count, and that have replied with such a clock.
+    fn tally_of_replies(&self, is_match: impl Fn(&Clock) -> bool) -> Tally {
+        let has_match =
+            |attempt: &&Attempt| self.replies.iter().any(|reply| reply.from == attempt.node && is_match(&reply.clock));
+        tally(self.counting().filter(has_match))
     }
 
     fn answer(&mut self, now: Duration, met: bool, actions: &mut Vec<Action>) {

@@ -282,6 +282,11 @@ impl Object {
         is_in_doubt && self.traces_of(request).next().is_none()
     }
 
+    /// Whether the key is written several times a second.
+    pub fn is_hot(&self, now: WallTime) -> bool {
+        self.0.requests.is_hot(now)
+    }
+
     /// The traces of the request's superseded attempts. A trace may occur more than once.
     fn superseded_traces_of(&self, request: RequestId) -> impl Iterator<Item = RequestTrace> {
         let without_sibling = self.receipts().filter(move |receipt| {

@@ -22,6 +22,7 @@ mod receipts;
 
 use std::cmp::max_by_key;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
@@ -39,6 +40,9 @@ use crate::wall::WallTime;
 
 /// Number of superseded requests that an object remembers. All but one of them are the newest.
 pub const RING_SIZE: usize = 8;
+
+/// A key is hot if all its newest traces are younger than this.
+const HOT_WITHIN: Duration = Duration::from_secs(2);
 
 /// Tells apart different writes with the same request id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -140,6 +144,12 @@ impl RequestRing {
     /// No dropped trace has a later date than this. None if no dated trace was dropped.
     pub(crate) fn dropped_up_to(&self) -> Option<WallTime> {
         self.traces.first().filter(|_| self.traces.len() == RING_SIZE)?.request.date()
+    }
+
+    /// A timestamp far in the future is not recent, so that a wrong clock cannot make a key hot for long.
+    pub(crate) fn is_hot(&self, now: WallTime) -> bool {
+        let is_recent = |trace: &RequestTrace| Duration::from_millis(trace.stamp.millis().abs_diff(now.0)) < HOT_WITHIN;
+        self.newest().len() == RING_SIZE - 1 && self.newest().iter().all(is_recent)
     }
 
     /// The traces that are kept for their age and not for their date, the oldest first.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::support::get_model::scenarios;
 use crate::support::transcript::{DEADLINE, GIVEN_UP, SLOW, candidate, describe, describe_result, name, read_plan};
-use crate::support::versions::{name_of, rival, version};
+use crate::support::versions::{hot_version, name_of, rival, version};
 use crate::support::{cases, ms, read_quorum};
 use proptest::prelude::*;
 use starling_core::get::{Action, Answer, Event, GetMachine, GetPlan, HintHolder, ReplicaState};
@@ -121,6 +121,27 @@ fn a_read_of_all_replicas_waits_only_until_a_majority_holds_its_result() {
     read.at(1, found(3, version(1)), "repair n2 with v2, repair n3 with v2");
     read.at(2, not_repaired(2), "");
     read.at(3, repaired(3), "answer v2 by 2+0 (n1 found, n2 found, n3 found)");
+}
+
+#[test]
+fn a_read_of_a_hot_key_returns_a_settled_copy_and_leaves_the_repair_to_the_writes() {
+    let plan = waiting(read_quorum("default", "default", 3));
+    let mut read = Transcript::plain(plan.clone());
+    read.at(2, found(1, hot_version(3)), "");
+    read.at(2, found(2, hot_version(1)), "");
+    let mut without_n3 = read.clone();
+    read.at(3, found(3, hot_version(2)), "answer v12 by 2+0 (n1 found, n2 found, n3 found)");
+    assert!(read.0.is_done());
+
+    without_n3.at(4, Event::Tick, "repair n2 with v13");
+    without_n3.at(5, repaired(2), "answer v13 by 2+0 (n1 found, n2 found, n3 pending)");
+    without_n3.at(6, found(3, hot_version(2)), "");
+    assert!(without_n3.0.is_done());
+
+    let mut cooled = Transcript::plain(GetPlan { wall: plan.wall.after(Duration::from_secs(2)), ..plan });
+    cooled.at(2, found(1, hot_version(3)), "");
+    cooled.at(2, found(2, hot_version(1)), "");
+    cooled.at(3, found(3, hot_version(2)), "repair n2 with v13, repair n3 with v13");
 }
 
 #[test]

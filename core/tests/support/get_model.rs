@@ -13,7 +13,7 @@ use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::{Failure, Refusal, Role};
 
 use super::agenda::{Agenda, Observed, check_reported, lateness};
-use super::versions::{merged, rival, version};
+use super::versions::{hot_version, merged, rival, version};
 use super::{NOW, ensure, includes, layouts, ms};
 
 #[derive(Debug, Clone)]
@@ -45,6 +45,8 @@ pub struct Scenario {
     hinted: Vec<(usize, usize)>,
     quorum: Quorum,
     wait_for_repair: bool,
+    /// Whether the versions are those of a hot key.
+    is_hot: bool,
     /// The quorum in a layout that receives writes but serves no reads.
     other_layout: Option<LayoutQuorum>,
     deadline: u64,
@@ -62,13 +64,21 @@ pub fn scenarios() -> impl Strategy<Value = Scenario> {
             prop::collection::vec(node(), all),
             prop::collection::vec((0..primaries, 0usize..5), 0..3),
             layouts(primaries),
-            any::<bool>(),
+            (any::<bool>(), prop::bool::weighted(0.3)),
             times,
             lateness(),
             prop::collection::vec((0u64..300, noise(all)), 0..4),
         )
             .prop_map(
-                move |(mut nodes, hinted, layouts, wait_for_repair, (deadline, give_up_after), lateness, noise)| {
+                move |(
+                    mut nodes,
+                    hinted,
+                    layouts,
+                    (wait_for_repair, is_hot),
+                    (deadline, give_up_after),
+                    lateness,
+                    noise,
+                )| {
                     let (read, other_layout) = (&layouts[0], layouts.get(1).cloned());
                     for node in &mut nodes[read.primaries.len()..primaries] {
                         node.standing = ReplicaState::Rebuilding;
@@ -80,6 +90,7 @@ pub fn scenarios() -> impl Strategy<Value = Scenario> {
                         hinted,
                         quorum,
                         wait_for_repair,
+                        is_hot,
                         other_layout,
                         deadline,
                         give_up_after,
@@ -134,7 +145,8 @@ fn noise(nodes: usize) -> impl Strategy<Value = Event> {
 }
 
 impl Node {
-    fn object(&self) -> Option<Object> {
+    fn object(&self, is_hot: bool) -> Option<Object> {
+        let version = if is_hot { hot_version } else { version };
         match self.holds {
             Holding::Nothing => None,
             Holding::Version(last) => Some(version(last)),
@@ -202,7 +214,7 @@ impl Scenario {
         match node.answer {
             Some((after, Some(failure))) => agenda.add(now + ms(after), Event::Failed { by: from, failure }),
             Some((after, None)) => {
-                let reply = Event::Reply { from, standing: node.standing, object: node.object() };
+                let reply = Event::Reply { from, standing: node.standing, object: node.object(self.is_hot) };
                 agenda.add(now + ms(after), reply);
             }
             None => {}
@@ -329,6 +341,7 @@ impl<'a> Checker<'a> {
             return Err(format!("{node} is repaired and has not replied"));
         };
         ensure!(self.keeps(node, held.as_ref()), "{node} is a fallback without a copy, and is repaired");
+        ensure!(self.answered.is_none() || !object.is_hot(NOW), "{node} is repaired after the answer for a hot key");
         let held = held.clone().unwrap_or_default();
         ensure!(!includes(&held, object), "{node} is repaired and lacks nothing");
         ensure!(self.repairs.insert(node, object.clone()).is_none(), "{node} is repaired twice");
@@ -339,11 +352,9 @@ impl<'a> Checker<'a> {
         ensure!(self.answered.is_none(), "it answers twice");
         let replies = merged(self.replies.values().cloned());
         if answer.met && answer.object != replies && self.scenario.wait_for_repair {
-            let equal = self.replies.iter().filter(|(node, object)| self.counts(**node) && **object == answer.object);
-            let primaries = equal.filter(|(node, _)| self.scenario.is_primary(**node)).count();
-            let quorum = self.scenario.quorum;
-            ensure!(!quorum.is_sloppy() && primaries >= quorum.primaries(), "no quorum of primaries has the result");
-            ensure!(now >= ms(self.scenario.deadline) || self.is_impossible(now), "it leaves out a reply too early");
+            ensure!(self.is_settled(&answer.object), "the result lacks a reply, and is not settled");
+            let is_due = replies.is_hot(NOW) || now >= ms(self.scenario.deadline) || self.is_impossible(now);
+            ensure!(is_due, "it leaves out a reply too early");
             self.answered = Some(answer.clone());
             return Ok(());
         }
@@ -372,6 +383,18 @@ impl<'a> Checker<'a> {
         check_reported(&answer.replicas, &self.asked)?;
         self.answered = Some(answer.clone());
         Ok(())
+    }
+
+    /// Whether the copy includes the replies of a quorum of primaries, and a quorum of primaries has replied with all of it.
+    fn is_settled(&self, copy: &Object) -> bool {
+        let reply_of = |node| match self.ended.get(&node) {
+            Some(Ending::Reply { object, .. }) if self.counts(node) => Some(object.clone().unwrap_or_default()),
+            _ => None,
+        };
+        let included = self.count(|node| reply_of(node).is_some_and(|reply| includes(copy, &reply)));
+        let holding = self.count(|node| reply_of(node).is_some_and(|reply| includes(&reply, copy)));
+        let quorum = self.scenario.quorum;
+        !quorum.is_sloppy() && self.scenario.other_layout.is_none() && quorum.is_met(included) && quorum.is_met(holding)
     }
 
     /// What has to hold after every step.
@@ -424,13 +447,13 @@ impl<'a> Checker<'a> {
         counting.map(|(_, at)| *at * 2).max().filter(|_| waits)
     }
 
-    /// After a successful read, each replica that replied with stale data was repaired.
+    /// After a successful read, each replica that replied with stale data was repaired, unless the key is hot.
     fn check_repairs(&self) -> Result<(), String> {
         let met = self.answered.as_ref().is_some_and(|answer| answer.met);
         let all = merged(self.replies.values().cloned());
         let stale = |(node, held): &(&NodeId, &Object)| self.keeps(**node, Some(*held)) && !includes(held, &all);
         let unrepaired = self.replies.iter().filter(stale).find(|(node, _)| !self.repairs.contains_key(node));
-        ensure!(!met || unrepaired.is_none(), "{unrepaired:?} is stale and was not repaired");
+        ensure!(!met || self.scenario.is_hot || unrepaired.is_none(), "{unrepaired:?} is stale and was not repaired");
         Ok(())
     }
 

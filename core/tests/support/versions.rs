@@ -21,6 +21,11 @@ pub fn version(last: u64) -> Object {
     object
 }
 
+/// `v11`, `v12` or `v13`. The key is hot at [`NOW`].
+pub fn hot_version(last: u64) -> Object {
+    version(10 + last)
+}
+
 /// `x`.
 pub fn rival() -> Object {
     let mut object = Object::default();
