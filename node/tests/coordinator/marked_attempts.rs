@@ -124,6 +124,12 @@ async fn a_first_attempt_that_has_waited_through_a_stall_is_judged_like_a_retry(
     let node = TestNode::start().await;
     node.own_key().primaries.iter().for_each(|peer| peer.hold(&key, &other.own_copy(&key).unwrap()));
     settle().await;
+    let bulk = vec![write.clone(), put(&node.foreign_key().key, "pears")];
+    assert_eq!(kind_of(node.write_many(bulk).await.unwrap().remove(0)), REQUEST_FORGOTTEN);
+    let own_keys = node.keys(2, true);
+    let forwarded = vec![write.clone(), put(own_keys.iter().find(|own| **own != key).unwrap(), "figs")];
+    let mut results = node.coordinator().put_many_forwarded(node.request(), forwarded).await.unwrap();
+    assert_eq!(kind_of(results.remove(0)), REQUEST_FORGOTTEN);
     assert_eq!(kind_of(node.write(write.clone()).await), REQUEST_FORGOTTEN);
     assert_eq!(node.values(&key).await, ["latest"]);
 

@@ -41,9 +41,10 @@ struct Sorted {
 }
 
 /// A key that continues as a single write.
-#[allow(clippy::large_enum_variant, reason = "both variants are rare")]
+#[allow(clippy::large_enum_variant, reason = "all variants are rare")]
 enum Single {
     Validated(PutRequest),
+    Forwarded(PutRequest),
     Attempted(Route, Attempt),
 }
 
@@ -157,9 +158,13 @@ impl Coordinator {
                 Origin::Client => self.validate(put),
                 Origin::Peer => self.check_forwarded(request, &put).map(|()| put),
             };
-            let routed = match accepted {
+            let routed = match accepted.map(|put| self.mark_if_delayed(request, put)) {
                 Ok(put) if origin == Origin::Client && self.needs_single_write(&put) => {
                     sorted.singles.push((position, Single::Validated(put)));
+                    continue;
+                }
+                Ok(put) if origin == Origin::Peer && self.must_look_for_attempts(&put) => {
+                    sorted.singles.push((position, Single::Forwarded(put)));
                     continue;
                 }
                 accepted => accepted.and_then(|put| self.begin_route(origin, request.clone(), put)),
@@ -238,6 +243,7 @@ impl Coordinator {
         let _turn = self.admission.wait_for_turn(request.deadline).await;
         match single {
             Single::Validated(put) => self.put_validated(request.clone(), put, None).await,
+            Single::Forwarded(put) => Arc::clone(self).put_forwarded(request.clone(), put).await,
             Single::Attempted(mut route, attempt) => {
                 let reply = self.route(&mut route, Some(attempt)).await?;
                 Ok(self.reply_to_origin(&route, reply))
