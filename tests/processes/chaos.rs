@@ -146,14 +146,14 @@ fn clients_on_both_sides_of_a_partition_complete_fewer_default_requests() {
     assert_eq!(outcome["finding"], "kept", "{outcome}");
 
     let report: Value = serde_json::from_slice(&fs::read(report_dir.join("report.json")).unwrap()).unwrap();
-    let reads = list(&report["seconds"]).iter().map(|second| second["reads"].as_u64().unwrap());
-    let possible = list(&report["forecasts"]).iter().map(|forecast| forecast["reads"].as_u64().unwrap());
     // Forecasts are in thousandths. With two nodes cut off from three, little more than half of all reads are possible.
-    let (partitioned, healthy): (Vec<_>, Vec<_>) = reads.zip(possible).partition(|(_, possible)| *possible < 700);
-    let mean =
-        |seconds: &[(u64, u64)]| seconds.iter().map(|(reads, _)| *reads as f64).sum::<f64>() / seconds.len() as f64;
-    assert!(!partitioned.is_empty(), "{healthy:?}");
-    assert!(mean(&partitioned) < 0.7 * mean(&healthy), "partitioned: {partitioned:?}, healthy: {healthy:?}");
+    let is_partitioned = list(&report["forecasts"]).iter().map(|forecast| forecast["reads"].as_u64().unwrap() < 700);
+    let seconds = list(&report["seconds"]).iter().zip(is_partitioned);
+    let partitioned: Vec<&Value> = seconds.filter_map(|(second, is_cut)| is_cut.then_some(second)).collect();
+    let total = |field: &str| partitioned.iter().map(|second| second[field].as_u64().unwrap()).sum::<u64>();
+    // The share does not depend on the speed of the machine, as a comparison with other seconds would.
+    let due = total("reads") + total("failed_reads");
+    assert!(total("reads") > 0 && total("reads") * 10 < due * 7, "{partitioned:?}");
 }
 
 #[test]
