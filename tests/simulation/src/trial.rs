@@ -10,9 +10,7 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 30] = [
-    (Fault::OverlookMissedWrites, "core/tests/deliberate_faults.rs"),
-    (Fault::TrustDelayedAttempt, "node/tests/coordinator/marked_attempts.rs"),
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 28] = [
     (Fault::IgnoreTableLease, "dynamodb/tests/deliberate_faults.rs"),
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),

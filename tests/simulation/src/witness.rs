@@ -136,6 +136,8 @@ pub struct Witness {
     is_watching: bool,
     typed_writes: BTreeMap<RequestId, TypedWrite>,
     sent_attempts: BTreeMap<(HostId, RequestId), SentAttempts>,
+    paused_since: BTreeMap<HostId, SimTime>,
+    last_pauses: BTreeMap<HostId, Range<SimTime>>,
     /// The node that has first stored each write, and when.
     pub coordinators: BTreeMap<RequestId, (HostId, SimTime)>,
     conditional_writes: BTreeMap<RequestId, ConditionalWrite>,
@@ -210,6 +212,8 @@ impl Witness {
             is_watching: true,
             typed_writes: BTreeMap::new(),
             sent_attempts: BTreeMap::new(),
+            paused_since: BTreeMap::new(),
+            last_pauses: BTreeMap::new(),
             coordinators: BTreeMap::new(),
             conditional_writes: BTreeMap::new(),
             rolled_back: BTreeSet::new(),

@@ -260,7 +260,7 @@ impl WorkloadClient {
                 11..31 if self.scenario.is_linked_at(time::now()) => self.write_across_regions(number, &mut rng).await,
                 31..51 if is_ordered() => self.read_random_range(&mut rng).await,
                 51..56 if is_ordered() => self.delete_during_ranges(number, &mut rng).await,
-                90..94 if self.has_bursts() => self.burst(number, &mut rng).await,
+                91..94 if self.has_bursts() => self.bursts(number, &mut rng).await,
                 94..100 => self.race(number, &mut rng).await,
                 _ => self.run_operation(number, &mut rng).await,
             }

@@ -44,6 +44,7 @@ pub enum Access {
     /// See [`RequestMode::AcrossRegions`].
     AcrossRegions {
         waits: bool,
+        is_sent_twice: bool,
         /// See [`Access::ReadThenWrite`].
         reads: bool,
     },
@@ -89,7 +90,9 @@ impl Request {
         let reads = matches!(operation.kind, OperationKind::Write { value: None, context: None, .. });
         let access = match (operation.mode, &operation.kind) {
             (RequestMode::Scan, _) => Access::Scan,
-            (RequestMode::AcrossRegions { waits, .. }, _) => Access::AcrossRegions { waits, reads },
+            (RequestMode::AcrossRegions { waits, is_sent_twice, .. }, _) => {
+                Access::AcrossRegions { waits, is_sent_twice, reads }
+            }
             (_, OperationKind::Read { .. }) => Access::Read,
             (_, OperationKind::Write { condition: Some(_), .. }) => Access::AtFirstPrimary,
             (_, OperationKind::Write { .. }) if reads => Access::ReadThenWrite,

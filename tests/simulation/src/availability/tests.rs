@@ -211,8 +211,11 @@ fn a_fault_of_another_region_excuses_only_the_writes_that_wait_for_regions_meanw
         .each_ref()
         .map(|scenario| (Circumstances { scenario, timeline: &timeline }, placement(&[&[1, 2, 3]])));
     let across = |start, waits| {
-        let request =
-            Request { access: Access::AcrossRegions { waits, reads: false }, direct: Some(node(1)), ..write(start) };
+        let request = Request {
+            access: Access::AcrossRegions { waits, is_sent_twice: false, reads: false },
+            direct: Some(node(1)),
+            ..write(start)
+        };
         regions::excuse(&request, 0, &all)
     };
     assert_eq!([across(11, true), across(11, false), across(30, true)], [Some(regions::OTHER_REGION), None, None]);

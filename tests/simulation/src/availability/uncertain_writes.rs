@@ -34,7 +34,7 @@ impl Circumstances<'_> {
         }
     }
 
-    /// Only a retry can be refused, and only a disturbance causes a retry. A write across regions is repeated in any case.
+    /// Only a retry can be refused, and only a disturbance causes a retry. Some writes across regions are sent twice anyway.
     fn excuse_of_forgotten(&self, request: &Request, placement: &Placement, all: &[Request]) -> Option<Excuse> {
         let took = Duration::from_nanos(request.during.end() - request.during.start());
         let has_wrong_clock = !Faults::during(self.scenario, self.timeline, request).wrong_clocks.is_empty();
@@ -42,8 +42,8 @@ impl Circumstances<'_> {
             (OLD_RETRY, took >= REAP_AFTER || has_wrong_clock),
             (BUSY_KEY, rivals(request, all).count() >= RING_SIZE),
         ]);
-        let is_across_regions = matches!(request.access, Access::AcrossRegions { .. });
-        excuse.filter(|_| is_across_regions || self.was_disturbed(request, placement))
+        let is_sent_twice = matches!(request.access, Access::AcrossRegions { is_sent_twice: true, .. });
+        excuse.filter(|_| is_sent_twice || self.was_disturbed(request, placement))
     }
 
     /// Whether an attempt may have failed, or nodes may have disagreed on the first primary.

@@ -46,6 +46,7 @@ impl Simulation {
             InjectedFault::Pause { node } => {
                 self.supervision[node.0].paused += 1;
                 self.servers[node.0].pause(true);
+                lock(&self.witness).pause_began(*node);
                 return self.servers[node.0].is_up();
             }
             InjectedFault::Restart { node } => {
@@ -124,6 +125,9 @@ impl Simulation {
                 self.supervision[node.0].paused -= 1;
                 let paused = self.supervision[node.0].paused > 0;
                 self.servers[node.0].pause(paused);
+                if !paused {
+                    lock(&self.witness).pause_ended(*node);
+                }
             }
             InjectedFault::FailingSync { node, .. } => self.servers[node.0].disk.memory.fail_syncs(0),
             InjectedFault::ClockJump { node, millis } => self.servers[node.0].clock.jump(-millis),

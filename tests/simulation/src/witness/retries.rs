@@ -4,23 +4,34 @@
 //! majority of the primaries held an earlier attempt when it was sent, or if tombstone GC had removed that attempt.
 //!
 //! A node rarely lacks an attempt that a majority holds. So the witness also checks that a node asks a peer before it applies a
-//! retry.
+//! retry, or a first attempt that has waited for the node during a pause.
+
+use std::time::Duration;
 
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Sibling;
 use starling_proto::data::PutRequest;
 
+use super::messages::QuorumRequest;
 use super::{Invariant, QuorumSize, Witness};
 use crate::excuse::{Ceiling, Excuse};
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::names;
+use crate::workload::Levels;
 
 const LOST_ATTEMPT: Excuse =
     Excuse("repeated write: a disk was lost or rolled back since its first attempt", Ceiling { percent: 5, times: 3 });
 const SLOW_CLOCK: Excuse =
     Excuse("repeated write: GC has removed its first attempt, and a clock is wrong", Ceiling { percent: 5, times: 3 });
+
+/// A node notices a pause of this length.
+const NOTICED_PAUSE: Duration = Duration::from_millis(600);
+/// For this long after a pause, a node doubts the first attempts that are older than the end of the pause.
+const CATCH_UP: Duration = Duration::from_millis(900);
+/// Dates are whole milliseconds.
+const DATE_ERROR: Duration = Duration::from_millis(2);
 
 /// The attempts of one write that were sent to one node.
 #[derive(Clone, Copy)]
@@ -29,6 +40,8 @@ pub struct SentAttempts {
     /// All of them are marked, dated and not sloppy.
     are_judged: bool,
     are_late: bool,
+    /// All of them are dated and unconditional, write a plain key, and need a majority.
+    are_judged_after_pause: bool,
 }
 
 impl Witness {
@@ -41,18 +54,33 @@ impl Witness {
         if is_late {
             self.count_check(Invariant::RetriesAppliedOnce);
         }
-        let first = SentAttempts { first_sent: time::now(), are_judged: true, are_late: true };
+        let is_judged_after_pause = self.is_judged_after_pause(put);
+        let first =
+            SentAttempts { first_sent: time::now(), are_judged: true, are_late: true, are_judged_after_pause: true };
         let attempts = self.sent_attempts.entry((to, put.request_id)).or_insert(first);
         attempts.are_judged &= is_judged;
         attempts.are_late &= is_late;
+        attempts.are_judged_after_pause &= is_judged_after_pause;
+    }
+
+    pub fn pause_began(&mut self, host: HostId) {
+        self.paused_since.entry(host).or_insert_with(time::now);
+    }
+
+    pub fn pause_ended(&mut self, host: HostId) {
+        if let Some(since) = self.paused_since.remove(&host) {
+            self.last_pauses.insert(host, since..time::now());
+        }
     }
 
     /// Checks a sibling that `host` has minted.
     pub(super) fn check_retry(&mut self, host: HostId, key: &ObjectKey, minted: &Sibling) {
         let Some(attempts) = self.sent_attempts.get(&(host, minted.request)).copied() else { return };
         let has_read = self.peer_reads.get(&(host, key.clone())).is_some_and(|at| *at >= attempts.first_sent);
-        if attempts.are_judged && !has_read {
-            let what = format!("{}: {} has applied a retry without a read", names::key(key), self.names.host(host));
+        let has_waited = attempts.are_judged_after_pause && self.has_waited_for(host, attempts.first_sent);
+        if (attempts.are_judged || has_waited) && !has_read {
+            let attempt = if attempts.are_judged { "a retry" } else { "a write that has waited during its pause" };
+            let what = format!("{}: {} has applied {attempt} without a read", names::key(key), self.names.host(host));
             self.report_violation(Invariant::RetriesAppliedOnce, what);
         }
         if !attempts.are_late {
@@ -68,6 +96,21 @@ impl Witness {
         let what =
             format!("{}: {dot} repeats {label}, which a majority had before the retry was sent", names::key(key));
         self.report_violation(Invariant::RetriesAppliedOnce, what);
+    }
+
+    fn is_judged_after_pause(&self, put: &PutRequest) -> bool {
+        let levels = Levels { replicas: put.w, primaries: put.pw };
+        let quorum = QuorumRequest { key: put.key.clone(), levels, since: self.ring_log.lowest_epoch() };
+        let is_plain = put.condition.is_none() && !put.key.bucket().properties().has_entries();
+        put.request_id.date().is_some() && is_plain && self.needs_majority(&quorum)
+    }
+
+    /// Whether the node must know that a request has waited for it. The node compares the request's date with its own clock.
+    fn has_waited_for(&self, host: HostId, sent: SimTime) -> bool {
+        let Some(pause) = self.last_pauses.get(&host) else { return false };
+        let is_noticed = pause.start + NOTICED_PAUSE <= pause.end && time::now() <= pause.end + CATCH_UP;
+        let is_sent_during_pause = pause.start < sent && sent + DATE_ERROR < pause.end;
+        is_noticed && is_sent_during_pause && self.clock_errors.max_skew.is_zero()
     }
 
     fn has_removed(&self, key: &ObjectKey, request: RequestId) -> bool {

@@ -20,10 +20,17 @@ impl WorkloadClient {
         self.scenario.seed.is_multiple_of(RUNS_PER_BURSTS) && !has_sloppy_buckets()
     }
 
+    /// The first burst makes the key busy, so its replicas keep the ids that the second burst drops.
+    pub(super) async fn bursts(&mut self, number: usize, rng: &mut SimRng) {
+        let drawn = self.draw_parameters(&number.to_string(), rng);
+        for name in ["a", "b"] {
+            self.burst(&Parameters { label: format!("{}{name}", drawn.label), ..drawn.clone() }, rng).await;
+        }
+    }
+
     /// Repeats the first write of the burst at every member. A primary that is cut off from the coordinator has missed the
     /// burst, and the other primaries have seen all of it.
-    pub(super) async fn burst(&mut self, number: usize, rng: &mut SimRng) {
-        let drawn = self.draw_parameters(&number.to_string(), rng);
+    async fn burst(&mut self, drawn: &Parameters, rng: &mut SimRng) {
         let levels = Levels { replicas: Level::Default, primaries: Level::Default };
         let direct = Some(self.any_member(rng));
         let mut first = None;

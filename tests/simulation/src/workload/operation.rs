@@ -51,7 +51,7 @@ pub enum RequestMode {
     /// A read that stands for what a scan or a range has shown of the key.
     Scan,
     /// A write that is sent to another region, or that waits for other regions.
-    AcrossRegions { last_node: HostId, last_failure: Option<Failure>, waits: bool },
+    AcrossRegions { last_node: HostId, last_failure: Option<Failure>, waits: bool, is_sent_twice: bool },
 }
 
 pub const DEFAULTS: Levels = Levels { replicas: Level::Default, primaries: Level::Default };

@@ -40,14 +40,16 @@ impl WorkloadClient {
             _ => (vec![own], awaited),
         };
         let (invoked, mut result) = (time::now().0, WriteResult::NotApplied);
-        let (last_node, mut last_failure) = (nodes[nodes.len() - 1], None);
+        let last_node = nodes[nodes.len() - 1];
+        let is_sent_twice = nodes.len() > 1;
+        let mut last_failure = None;
         for node in nodes {
             let latest = self.send_to_region(node, &parameters, &write, regions).await;
             last_failure = Failure::of_write(&latest);
             result = combine(result, latest);
             write.note_result(&result);
         }
-        let mode = RequestMode::AcrossRegions { last_node, last_failure, waits: regions.is_some() };
+        let mode = RequestMode::AcrossRegions { last_node, last_failure, waits: regions.is_some(), is_sent_twice };
         if let WriteResult::Acknowledged { context: Some(context), .. } = &result {
             self.contexts.insert(parameters.key.clone(), context.clone());
         }
