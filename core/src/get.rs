@@ -11,17 +11,17 @@
 //!    impossible, the read still waits for the nodes that are not yet slow, so that its report can show what they hold.
 //!    Then it fails, at the deadline at the latest.
 //! 4. Read repair: when every attempt has ended, the merged object is sent to each replica whose reply lacked part of
-//!    it ([`Action::Repair`]). A fallback without a copy is not repaired.
+//!    it ([`Action::Repair`]). A fallback without a copy is not repaired, and step 7 has an exception for hot keys.
 //! 5. A read can wait for its repair: it is then answered only when a quorum holds the result ([`GetPlan::holders`]), so a
 //!    later read cannot return an older result. A default get waits for a majority of the primaries ([`is_monotonic`]).
 //!    While the ring changes, the result has to reach a quorum in each layout that receives writes. Such a read starts
 //!    its repairs after twice the time that its quorum took to reply, so a slow third primary hardly delays it. Replicas
 //!    that reply or are repaired after that still count.
-//! 6. A *settled copy* includes the replies of a read quorum, and a quorum holds it already. If three primaries reply with
-//!    versions 4, 5 and 6, then version 5 is settled. It has every acknowledged write, so it is the result if the repairs
+//! 6. A *stable copy* includes the replies of a read quorum, and a quorum holds it already. If three primaries reply with
+//!    versions 4, 5 and 6, then version 5 is stable. It has every acknowledged write, so it is the result if the repairs
 //!    fail, for example on full disks.
 //! 7. The replicas of a [hot](Object::is_hot) key differ because writes are in flight, and each write carries the whole
-//!    object. So a read of such a key returns a settled copy if there is one, and repairs only what its answer needs.
+//!    object. So a read of such a key returns a stable copy if there is one, and repairs only what its answer needs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -66,6 +66,8 @@ pub struct GetPlan {
     pub holders: Option<Quorum>,
     /// The same for the other layouts. Empty unless the read waits for its repair and the ring is changing (R16).
     pub repair_quorums: Vec<LayoutQuorum>,
+    /// Whether the read of a hot key may leave repairs to the writes in flight.
+    pub may_skip_repairs: bool,
     pub deadline: Duration,
     /// The wall-clock time of the read, for values that expire.
     pub wall: WallTime,
@@ -303,8 +305,8 @@ impl GetMachine {
         if self.phase == Phase::Reading && self.may_answer(now) && self.needs_no_repair() {
             self.answer(now, true, actions);
         }
-        if self.waits_only_for_repair(now) && self.plan.hinted.is_empty() && self.is_hot() {
-            self.answer_with_settled_copy(now, actions);
+        if self.waits_only_for_repair(now) && self.plan.hinted.is_empty() && self.skips_repairs() {
+            self.answer_with_stable_copy(now, actions);
         }
         if self.phase == Phase::Reading && self.can_begin_repairs(now) {
             self.begin_repairs(actions);
@@ -424,14 +426,14 @@ impl GetMachine {
     /// repaired, because it would then have a hint to deliver.
     fn to_be_repaired_as(&self, reply: &Reply) -> Option<Role> {
         let role = self.attempts.iter().find(|attempt| attempt.node == reply.from).map(|attempt| attempt.role);
-        let is_left_to_writes = self.answered && self.is_hot();
+        let is_left_to_writes = self.answered && self.skips_repairs();
         role.filter(|role| {
             self.is_stale(reply) && !is_left_to_writes && (*role == Role::Primary || !reply.clock.is_empty())
         })
     }
 
-    fn is_hot(&self) -> bool {
-        self.merged.is_hot(self.plan.wall)
+    fn skips_repairs(&self) -> bool {
+        self.plan.may_skip_repairs && self.merged.is_hot(self.plan.wall)
     }
 
     fn has_to_repair(&self) -> bool {
@@ -446,17 +448,17 @@ impl GetMachine {
         self.attempts.iter().any(|attempt| attempt.repair == Repair::Sent)
     }
 
-    /// Answers with a settled copy if the repairs have failed. Otherwise the read fails.
+    /// Answers with a stable copy if the repairs have failed. Otherwise the read fails.
     fn answer_without_repair(&mut self, now: Duration, actions: &mut Vec<Action>) {
         if self.phase == Phase::Repairing {
-            self.answer_with_settled_copy(now, actions);
+            self.answer_with_stable_copy(now, actions);
         }
         self.answer(now, false, actions);
     }
 
-    /// Does nothing if no copy is settled.
-    fn answer_with_settled_copy(&mut self, now: Duration, actions: &mut Vec<Action>) {
-        let Some(object) = self.settled_copy().cloned() else { return };
+    /// Does nothing if no copy is stable.
+    fn answer_with_stable_copy(&mut self, now: Duration, actions: &mut Vec<Action>) {
+        let Some(object) = self.stable_copy().cloned() else { return };
         self.answered = true;
         let counted = self.tally_of_replies(|clock| clock.covers_all(object.clock()));
         let left_out = self.replies.iter().filter(|reply| !object.clock().covers_all(&reply.clock));
@@ -466,15 +468,15 @@ impl GetMachine {
     }
 
     /// While the ring changes, the copy would have to be in the other layouts too, so there is none.
-    fn settled_copy(&self) -> Option<&Object> {
+    fn stable_copy(&self) -> Option<&Object> {
         let GetPlan { quorum, holders, repair_quorums, .. } = &self.plan;
         let holders = holders.filter(|_| !quorum.is_sloppy() && repair_quorums.is_empty())?;
-        let is_settled = |copy: &&Object| {
+        let is_stable = |copy: &&Object| {
             let included = self.tally_of_replies(|clock| copy.clock().covers_all(clock));
             let holding = self.tally_of_replies(|clock| clock.covers_all(copy.clock()));
             quorum.is_met(included) && holders.is_met(holding)
         };
-        self.replies.iter().filter_map(|reply| reply.object.as_ref()).find(is_settled)
+        self.replies.iter().filter_map(|reply| reply.object.as_ref()).find(is_stable)
     }
 
     /// The attempts that count, and that have replied with such a clock.

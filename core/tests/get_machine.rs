@@ -124,7 +124,7 @@ fn a_read_of_all_replicas_waits_only_until_a_majority_holds_its_result() {
 }
 
 #[test]
-fn a_read_of_a_hot_key_returns_a_settled_copy_and_leaves_the_repair_to_the_writes() {
+fn a_read_of_a_hot_key_returns_a_stable_copy_and_leaves_the_repair_to_the_writes() {
     let plan = waiting(read_quorum("default", "default", 3));
     let mut read = Transcript::plain(plan.clone());
     read.at(2, found(1, hot_version(3)), "");
@@ -138,10 +138,13 @@ fn a_read_of_a_hot_key_returns_a_settled_copy_and_leaves_the_repair_to_the_write
     without_n3.at(6, found(3, hot_version(2)), "");
     assert!(without_n3.0.is_done());
 
-    let mut cooled = Transcript::plain(GetPlan { wall: plan.wall.after(Duration::from_secs(2)), ..plan });
-    cooled.at(2, found(1, hot_version(3)), "");
-    cooled.at(2, found(2, hot_version(1)), "");
-    cooled.at(3, found(3, hot_version(2)), "repair n2 with v13, repair n3 with v13");
+    let cooled = GetPlan { wall: plan.wall.after(Duration::from_secs(2)), ..plan.clone() };
+    for plan in [cooled, GetPlan { may_skip_repairs: false, ..plan }] {
+        let mut read = Transcript::plain(plan);
+        read.at(2, found(1, hot_version(3)), "");
+        read.at(2, found(2, hot_version(1)), "");
+        read.at(3, found(3, hot_version(2)), "repair n2 with v13, repair n3 with v13");
+    }
 }
 
 #[test]

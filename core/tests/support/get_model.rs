@@ -180,6 +180,7 @@ impl Scenario {
             quorum: self.quorum,
             holders: self.wait_for_repair.then_some(self.quorum),
             repair_quorums: self.other_layout.iter().cloned().collect(),
+            may_skip_repairs: true,
             deadline: ms(self.deadline),
             wall: NOW,
             give_up_after: ms(self.give_up_after),
@@ -352,7 +353,7 @@ impl<'a> Checker<'a> {
         ensure!(self.answered.is_none(), "it answers twice");
         let replies = merged(self.replies.values().cloned());
         if answer.met && answer.object != replies && self.scenario.wait_for_repair {
-            ensure!(self.is_settled(&answer.object), "the result lacks a reply, and is not settled");
+            ensure!(self.is_stable(&answer.object), "the result lacks a reply, and is not stable");
             let is_due = replies.is_hot(NOW) || now >= ms(self.scenario.deadline) || self.is_impossible(now);
             ensure!(is_due, "it leaves out a reply too early");
             self.answered = Some(answer.clone());
@@ -386,7 +387,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Whether the copy includes the replies of a quorum of primaries, and a quorum of primaries has replied with all of it.
-    fn is_settled(&self, copy: &Object) -> bool {
+    fn is_stable(&self, copy: &Object) -> bool {
         let reply_of = |node| match self.ended.get(&node) {
             Some(Ending::Reply { object, .. }) if self.counts(node) => Some(object.clone().unwrap_or_default()),
             _ => None,

@@ -35,6 +35,7 @@ pub fn read_plan(quorum: Quorum) -> GetPlan {
         quorum,
         holders: None,
         repair_quorums: vec![],
+        may_skip_repairs: true,
         deadline: ms(DEADLINE),
         wall: NOW,
         give_up_after: ms(GIVEN_UP),

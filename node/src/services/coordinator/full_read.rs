@@ -102,6 +102,7 @@ impl Task {
             quorum,
             holders: holders.map(|(r, pr)| Quorum::of_read(r, pr, copies)).transpose()?,
             repair_quorums: repair_quorums.unwrap_or_default(),
+            may_skip_repairs: !get.wait_for_repair,
             deadline: self.time_limit(),
             wall: coordinator.cluster.expiry_time().now,
             give_up_after: coordinator.cluster.config.replica_timeout,
