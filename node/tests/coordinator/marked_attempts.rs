@@ -14,8 +14,8 @@ use starling_proto::data::{PutRequest, RequestError};
 use starling_proto::strict::REQUEST_FORGOTTEN;
 
 use crate::clock::{ms, settle};
-use crate::mock_peer::SILENT;
-use crate::test_node::{NOON, OWN, TestNode, get, kind_of, put};
+use crate::mock_peer::{Call, SILENT};
+use crate::test_node::{NOON, OWN, TestNode, delete, get, kind_of, object, put};
 
 fn first_attempt(put: PutRequest, date: WallTime) -> PutRequest {
     let mut put = PutRequest { request_id: RequestId::dated(date, rand::random()), ..put };
@@ -121,21 +121,53 @@ async fn a_first_attempt_that_has_waited_through_a_stall_is_judged_like_a_retry(
     other.write(write.clone()).await.unwrap();
     overwrite(&other, &key, NOON.after(ms(5))).await;
 
-    let node = TestNode::start().await;
-    node.own_key().primaries.iter().for_each(|peer| peer.hold(&key, &other.own_copy(&key).unwrap()));
-    settle().await;
-    let bulk = vec![write.clone(), put(&node.foreign_key().key, "pears")];
-    assert_eq!(kind_of(node.write_many(bulk).await.unwrap().remove(0)), REQUEST_FORGOTTEN);
-    let own_keys = node.keys(2, true);
-    let forwarded = vec![write.clone(), put(own_keys.iter().find(|own| **own != key).unwrap(), "figs")];
-    let mut results = node.coordinator().put_many_forwarded(node.request(), forwarded).await.unwrap();
-    assert_eq!(kind_of(results.remove(0)), REQUEST_FORGOTTEN);
+    let stalled = async || {
+        let node = TestNode::start().await;
+        node.own_key().primaries.iter().for_each(|peer| peer.hold(&key, &other.own_copy(&key).unwrap()));
+        settle().await;
+        node
+    };
+    let neighbour = other.keys(2, true).into_iter().find(|own| *own != key).unwrap();
+    let bulk = vec![write.clone(), put(&neighbour, "figs")];
+    assert_eq!(kind_of(stalled().await.write_many(bulk.clone()).await.unwrap().remove(0)), REQUEST_FORGOTTEN);
+    let node = stalled().await;
+    let mut forwarded = node.coordinator().put_many_forwarded(node.request(), bulk).await.unwrap();
+    assert_eq!(kind_of(forwarded.remove(0)), REQUEST_FORGOTTEN);
+    let node = stalled().await;
     assert_eq!(kind_of(node.write(write.clone()).await), REQUEST_FORGOTTEN);
     assert_eq!(node.values(&key).await, ["latest"]);
 
     // No other test needs a first attempt to be marked, so the fault may stay on.
     fault::switch_on(Fault::TrustDelayedAttempt);
     assert!(!node.write(write).await.unwrap().repeated, "the fault applies the write twice");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_delete_removes_the_value_even_if_the_only_copy_of_its_first_attempt_falls_silent() {
+    let other = TestNode::start().await;
+    let key = other.own_key().key;
+    let (apples, repeated) = (object("apples"), delete(&key));
+    other.replicate(&key, &apples).await;
+    other.write(repeated.clone()).await.unwrap();
+
+    let node = TestNode::start().await;
+    node.replicate(&key, &apples).await;
+    let primaries = node.own_key().primaries;
+    let (with_attempt, without) = (&primaries[0], &primaries[1]);
+    with_attempt.hold(&key, &other.own_copy(&key).unwrap());
+    with_attempt.script().delay = ms(10);
+    without.hold(&key, &apples);
+    without.script().delay = SILENT;
+    let swap_after_first_read = async {
+        while with_attempt.count(Call::Read) == with_attempt.count(Call::Digest) {
+            tokio::time::sleep(ms(1)).await;
+        }
+        tokio::time::sleep(ms(1)).await;
+        with_attempt.script().delay = SILENT;
+        without.script().delay = ms(1);
+    };
+    tokio::join!(node.write(repeated), swap_after_first_read).0.unwrap();
+    assert!(node.own_copy(&key).unwrap().is_tombstone());
 }
 
 #[tokio::test(start_paused = true)]

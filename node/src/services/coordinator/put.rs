@@ -97,7 +97,7 @@ impl Coordinator {
     /// [`RequestError`].
     pub async fn put_forwarded(self: Arc<Self>, request: Request, put: PutRequest) -> Result<PutReply, RequestError> {
         self.check_forwarded(&request, &put)?;
-        let put = self.mark_if_delayed(&request, put);
+        let put = self.mark_if_delayed(&request, put, self.cluster.end_of_recent_stall());
         self.route(&mut self.begin_route(Origin::Peer, request, put)?, None).await
     }
 
@@ -111,7 +111,7 @@ impl Coordinator {
             return self.strict_put(request, put).boxed().await;
         }
         let had_context = put.context.is_some();
-        let put = self.mark_if_delayed(&request, put);
+        let put = self.mark_if_delayed(&request, put, self.cluster.end_of_recent_stall());
         let put = self.read_before_write(&request, put, present).await?;
         let mut route = self.begin_route(Origin::Client, request, put)?;
         let reply = self.route(&mut route, None).await;
@@ -209,19 +209,22 @@ impl Coordinator {
     ///
     /// A repeated delete gets no context. Its coordinator may not have seen the first attempt, and a new context would
     /// then delete values that were written after that attempt (R7). Instead, a read with repair makes a quorum store
-    /// the first attempt.
+    /// the first attempt. If that read lacks the first attempt, no quorum has it, and the delete counts as new.
     async fn context_to_delete(
         self: &Arc<Self>,
         request: &Request,
         put: &PutRequest,
     ) -> Result<Option<Bytes>, RequestError> {
-        let found = self.read_key_of(request, put).await?;
-        let object = found.answer.object;
+        let mut found = self.read_key_of(request, put).await?;
         let kind = ValueKind::of(found.ring.read(), &put.key);
-        if put.identity().is_repeated_in(&object, kind) {
+        if put.identity().is_repeated_in(&found.answer.object, kind) {
             let get = GetRequest { wait_for_repair: true, ..self.read_for(put) };
-            return Box::pin(Arc::clone(self).read(request.clone(), get)).await.map(|_repaired| None);
+            found = Box::pin(Arc::clone(self).read(request.clone(), get)).await?;
+            if put.identity().is_repeated_in(&found.answer.object, kind) {
+                return Ok(None);
+            }
         }
+        let object = found.answer.object;
         let time = ExpiryTime::agreed(self.cluster.expiry_time().now);
         let seen = kind.context(&object, &time);
         Ok((!object.is_unwritten()).then(|| context_of(&found.ring, &put.key, seen)))

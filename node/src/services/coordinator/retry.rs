@@ -25,8 +25,13 @@ impl Coordinator {
     /// Conditional writes and updates of typed keys stay unmarked, because they are not retried while their first primary is
     /// silent. A write whose quorum is below a majority also stays unmarked, because a retry has to read a majority.
     /// Strict keys have their own memory of requests.
-    pub(super) fn mark_if_delayed(&self, request: &Request, mut put: PutRequest) -> PutRequest {
-        let Some(stall_ended) = self.cluster.end_of_recent_stall() else { return put };
+    pub(super) fn mark_if_delayed(
+        &self,
+        request: &Request,
+        mut put: PutRequest,
+        stall_ended: Option<WallTime>,
+    ) -> PutRequest {
+        let Some(stall_ended) = stall_ended else { return put };
         let is_delayed = put.request_id.date().is_some_and(|date| date < stall_ended);
         let bucket = put.key.bucket().properties();
         let is_plain = put.condition.is_none() && !bucket.has_entries() && !bucket.uses_paxos();

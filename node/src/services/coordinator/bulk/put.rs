@@ -153,12 +153,13 @@ impl Coordinator {
 
     fn sort_puts(&self, origin: Origin, request: &Request, puts: Vec<PutRequest>) -> Sorted {
         let mut sorted = Sorted::default();
+        let stall_ended = self.cluster.end_of_recent_stall();
         for (position, put) in puts.into_iter().enumerate() {
             let accepted = match origin {
                 Origin::Client => self.validate(put),
                 Origin::Peer => self.check_forwarded(request, &put).map(|()| put),
             };
-            let routed = match accepted.map(|put| self.mark_if_delayed(request, put)) {
+            let routed = match accepted.map(|put| self.mark_if_delayed(request, put, stall_ended)) {
                 Ok(put) if origin == Origin::Client && self.needs_single_write(&put) => {
                     sorted.singles.push((position, Single::Validated(put)));
                     continue;
