@@ -45,6 +45,7 @@ impl Simulation {
         self.load_identity(index);
         self.transcript.note(&self.names.host(HostId(index)), "starts");
         self.servers[index].start(&self.network, &self.transcript);
+        lock(&self.witness).process_started(HostId(index));
         let paused = self.supervision[index].paused > 0;
         self.servers[index].pause(paused);
     }

@@ -28,7 +28,7 @@ const SLOW_CLOCK: Excuse =
 
 /// A node notices a pause of this length.
 const NOTICED_PAUSE: Duration = Duration::from_millis(600);
-/// For this long after a pause, a node doubts the first attempts that are older than the end of the pause.
+/// For this long after a pause, a node treats first attempts from before the end of the pause as retries.
 const CATCH_UP: Duration = Duration::from_millis(900);
 /// Dates are whole milliseconds.
 const DATE_ERROR: Duration = Duration::from_millis(2);
@@ -71,6 +71,12 @@ impl Witness {
         if let Some(since) = self.paused_since.remove(&host) {
             self.last_pauses.insert(host, since..time::now());
         }
+    }
+
+    /// A new process knows nothing of earlier pauses.
+    pub fn process_started(&mut self, host: HostId) {
+        self.paused_since.remove(&host);
+        self.last_pauses.remove(&host);
     }
 
     /// Checks a sibling that `host` has minted.
