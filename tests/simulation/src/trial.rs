@@ -42,7 +42,7 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 28] = [
 ];
 
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.
-const SLOW_TO_FIND: [Fault; 18] = [
+const SLOW_TO_FIND: [Fault; 19] = [
     Fault::ReceiptWithoutProof,
     Fault::WithholdDueTombstone,
     Fault::NoOwnCounter,
@@ -61,6 +61,7 @@ const SLOW_TO_FIND: [Fault; 18] = [
     Fault::CollectIntent,
     Fault::RetryWinsCondition,
     Fault::WriteWithoutPrimaries,
+    Fault::OverlookMissedWrites,
 ];
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of

@@ -42,6 +42,7 @@ use crate::scenario::Scenario;
 use crate::transcript::Transcript;
 
 pub use bank::{Bank, BankLog, bank_keys};
+pub use burst::RUNS_PER_BURSTS;
 pub use consumer::{Consumer, ConsumerCopy, CopyState, Expiry};
 pub use indexes::{GROUP_INDEX, INDEX, IndexClient, query_all};
 pub use operation::{

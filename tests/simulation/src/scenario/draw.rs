@@ -26,6 +26,8 @@ const EARLY_FAULTS: Duration = Duration::from_secs(8);
 const INDEX_CREATION: Duration = Duration::from_secs(3);
 /// The ring never shrinks below this size, so that each key keeps three replicas.
 const MIN_MEMBERS: usize = 3;
+/// Half of the runs with bursts have only the faults that test retries.
+const RUNS_PER_RETRY_FAULTS: u64 = 2 * workload::RUNS_PER_BURSTS;
 
 impl Scenario {
     pub fn from_seed(seed: u64, is_strict: bool) -> Scenario {
@@ -100,6 +102,11 @@ impl Scenario {
         }
         if !is_strict && (workload::is_ordered() || workload::has_indexes()) {
             scenario.add_missed_writes(&mut rng_for(seed, "missed writes"));
+        }
+        if !is_strict && !workload::has_tables() && seed.is_multiple_of(RUNS_PER_RETRY_FAULTS) {
+            scenario.faults = scenario.faults_for_retries(&mut rng_for(seed, "retries"));
+            // On a slow link, a burst would take longer than `reap_after`, and its retry would be refused for its age.
+            scenario.link_quality = LinkQuality::HEALTHY;
         }
         if is_strict {
             scenario.make_strict();
@@ -216,6 +223,25 @@ impl Scenario {
         self.faults = absent.iter().map(|node| kill(node, start)).collect();
         let killed = if rng.random_bool(0.7) { &writers[..1] } else { writers };
         self.faults.extend(killed.iter().map(|node| kill(node, start + duration)));
+    }
+
+    /// In the first half of the load, some primaries miss the writes of others, but still reach a majority. In the second half,
+    /// nodes pause so briefly that the requests which wait for them keep their connections (R66).
+    fn faults_for_retries(&self, rng: &mut SimRng) -> Vec<ScheduledFault> {
+        const PAUSE_EVERY: Duration = Duration::from_secs(2);
+        let half = self.load / 2;
+        let mut members: Vec<HostId> = (0..self.members).map(HostId).collect();
+        members.shuffle(rng);
+        let cuts = majority_ring(&members).into_iter().collect();
+        let fault = InjectedFault::Partition { shape: PartitionShape::MajorityRing, cuts, period: None };
+        let partition = ScheduledFault { number: 0, start: self.load_start(), duration: half, fault };
+        let pauses = (0..half.div_duration_f32(PAUSE_EVERY) as u32).map(|turn| ScheduledFault {
+            number: 0,
+            start: self.load_start() + half + PAUSE_EVERY * turn,
+            duration: Duration::from_millis(rng.random_range(600..1_200)),
+            fault: InjectedFault::Pause { node: HostId(rng.random_range(0..self.members)) },
+        });
+        pauses.chain([partition]).collect()
     }
 
     /// Draws the permanent loss of a member in a quarter of the runs, provided that [`MIN_MEMBERS`] members remain,

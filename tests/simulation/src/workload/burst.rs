@@ -12,8 +12,10 @@ use crate::kernel::network::HostId;
 use crate::kernel::rng::SimRng;
 
 /// One in this many runs has bursts, because they double the operations of a run.
-const RUNS_PER_BURSTS: u64 = 8;
+pub const RUNS_PER_BURSTS: u64 = 8;
 const WRITES: usize = RING_SIZE + 4;
+/// The retry after a burst takes this long to bring a primary up to date.
+const CATCH_UP: Duration = Duration::from_millis(100);
 
 impl WorkloadClient {
     pub(super) fn has_bursts(&self) -> bool {
@@ -25,6 +27,7 @@ impl WorkloadClient {
         let drawn = self.draw_parameters(&number.to_string(), rng);
         for name in ["a", "b"] {
             self.burst(&Parameters { label: format!("{}{name}", drawn.label), ..drawn.clone() }, rng).await;
+            tokio::time::sleep(CATCH_UP).await;
         }
     }
 
@@ -34,14 +37,17 @@ impl WorkloadClient {
         let levels = Levels { replicas: Level::Default, primaries: Level::Default };
         let direct = Some(self.any_member(rng));
         let mut first = None;
+        let mut used_context = self.known_context(&drawn.key);
         for step in 0..WRITES {
             let label = format!("{}s{step}", drawn.label);
             let parameters = Parameters { levels, ttl: None, is_conditional: false, label, ..drawn.clone() };
-            if self.known_context(&drawn.key).is_none() || step % 4 == 0 {
+            // A read may repair the primary that is to miss the burst, so only a write that has left siblings causes one.
+            if self.known_context(&drawn.key) == used_context {
                 self.read(&parameters, false).await;
             }
+            used_context = self.known_context(&drawn.key);
             let value = Some(Bytes::from(parameters.label.clone()));
-            let write = WriteRequest::draw(&parameters, value, self.known_context(&drawn.key), rng);
+            let write = WriteRequest::draw(&parameters, value, used_context.clone(), rng);
             first.get_or_insert_with(|| write.next_attempt(&parameters));
             let attempts = Attempts { direct, most: 1, longest_pause: Duration::ZERO };
             if !self.make_attempts(&parameters, write, attempts, rng).await {
