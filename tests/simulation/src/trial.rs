@@ -66,13 +66,13 @@ const SLOW_TO_FIND: [Fault; 19] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 66] = [
+const KNOWN_SEEDS: [(Fault, u64); 67] = [
     (Fault::ReadBeforeSync, 63),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 82),
     (Fault::DropMarkerUnseen, 108),
     (Fault::DropCopyForDeparted, 2),
-    (Fault::NeverRetry, 16),
+    (Fault::NeverRetry, 19),
     (Fault::WallStampOnly, 8),
     (Fault::NeverWaitForRepair, 28),
     (Fault::CountRebuilding, 5),
@@ -86,7 +86,7 @@ const KNOWN_SEEDS: [(Fault, u64); 66] = [
     (Fault::ReviveDeparted, 41),
     (Fault::ExpireByWriting, 5),
     (Fault::HideByOwnClock, 5),
-    (Fault::LookUpOnce, 16),
+    (Fault::LookUpOnce, 73),
     (Fault::ForgetAddresses, 6),
     (Fault::AcknowledgeWholeBulk, 15),
     (Fault::ScanOwnCopy, 392),
@@ -133,6 +133,7 @@ const KNOWN_SEEDS: [(Fault, u64); 66] = [
     (Fault::CountFallbackNotFound, 2),
     (Fault::IgnoreVerdicts, 3),
     (Fault::JudgeRetryOnOwnCopy, 4),
+    (Fault::TrustDelayedAttempt, 16),
 ];
 
 /// The distance between the first seeds of two searches.
