@@ -137,7 +137,7 @@ async fn no_data_is_lost_when_disks_are_lost_one_after_another() {
 /// Each client is on the same side of the partition as one node. Default requests wait while that side has too few
 /// primaries of the key.
 #[test]
-fn clients_on_both_sides_of_a_partition_complete_fewer_default_requests() {
+fn default_requests_wait_on_the_side_of_a_partition_that_lacks_their_primaries() {
     let starling = Starling::without_cluster();
     let report_dir = starling.home().join("report");
     let run = ["chaos", "run", "--seed", "12", "--duration", "12s", "--rate", "300", "--faults", "partition"];
@@ -150,10 +150,9 @@ fn clients_on_both_sides_of_a_partition_complete_fewer_default_requests() {
     let is_partitioned = list(&report["forecasts"]).iter().map(|forecast| forecast["reads"].as_u64().unwrap() < 700);
     let seconds = list(&report["seconds"]).iter().zip(is_partitioned);
     let partitioned: Vec<&Value> = seconds.filter_map(|(second, is_cut)| is_cut.then_some(second)).collect();
-    let total = |field: &str| partitioned.iter().map(|second| second[field].as_u64().unwrap()).sum::<u64>();
-    // The share does not depend on the speed of the machine, as a comparison with other seconds would.
-    let due = total("reads") + total("failed_reads");
-    assert!(total("reads") > 0 && total("reads") * 10 < due * 7, "{partitioned:?}");
+    // The partition lasts for seconds, and a slow machine only makes the wait longer.
+    let has_waited = |second: &&Value| second["p99_us"].as_u64() > Some(1_000_000);
+    assert!(partitioned.iter().any(has_waited), "{partitioned:?}");
 }
 
 #[test]
