@@ -155,7 +155,7 @@ fn a_read_whose_repairs_fail_returns_the_copy_on_which_a_majority_agrees() {
     let mut without_n3 = read.clone();
     read.at(1, found(3, version(1)), "repair n2 with v2, repair n3 with v2");
     read.at(2, not_repaired(2), "");
-    read.at(3, not_repaired(3), "answer v1 by 2+0 (n1 found, n2 found, n3 found)");
+    read.at(3, not_repaired(3), "answer v1 by 3+0 (n1 found, n2 found, n3 found)");
     assert!(read.0.is_done());
     without_n3.at(1, unreachable(3), "ask n4");
     without_n3.at(2, Event::Tick, "repair n2 with v2");
