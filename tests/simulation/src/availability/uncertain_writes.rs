@@ -15,6 +15,8 @@ pub(super) const BUSY_KEY: Excuse =
     Excuse("forgotten request: eight other writes have overtaken its retry", Ceiling { percent: 5, times: 3 });
 pub(super) const PLAIN_RIVAL: Excuse =
     Excuse("concurrent write: a write without a condition has met it", Ceiling { percent: 50, times: 4 });
+const FOREIGN_RIVAL: Excuse =
+    Excuse("concurrent write: a write from another region has met it", Ceiling { percent: 10, times: 3 });
 pub(super) const TWO_COORDINATORS: Excuse =
     Excuse("concurrent write: a fault or a ring change has hidden its rival", Ceiling { percent: 10, times: 3 });
 
@@ -28,7 +30,11 @@ impl Circumstances<'_> {
             Failure::Forgotten => self.excuse_of_forgotten(request, placement, all),
             Failure::Concurrent => {
                 let has_plain_rival = rivals(request, all).any(|rival| rival.access != Access::AtFirstPrimary);
-                first_of([(PLAIN_RIVAL, has_plain_rival), (TWO_COORDINATORS, self.was_disturbed(request, placement))])
+                first_of([
+                    (PLAIN_RIVAL, has_plain_rival),
+                    (TWO_COORDINATORS, self.was_disturbed(request, placement)),
+                    (FOREIGN_RIVAL, self.timeline.has_foreign_write(&request.key, &request.during)),
+                ])
             }
             _ => None,
         }

@@ -39,6 +39,7 @@ impl Witness {
         self.ledger().stored(key, after.object.clock());
         if self.names.region().is_some() {
             self.shipments.synced.entry((host, key.clone())).or_default().merge(after.object.clock());
+            self.note_foreign_write(key, before, &after.object);
         }
         if let Some(own) = &after.own_counter {
             self.ledger().own_counter_synced(self.disks[host.0].directory, own);
@@ -55,6 +56,15 @@ impl Witness {
         self.check_object(key, &after.object, &format!("the disk of {}", self.names.host(host)));
         self.check_resurrection(host, key, &after.object);
         self.check_arrival_after_removal(host, key, &after.object);
+    }
+
+    fn note_foreign_write(&mut self, key: &ObjectKey, before: Option<&HeldRecord>, after: &Object) {
+        let is_new = |sibling: &&Sibling| before.is_none_or(|before| !before.object.clock().covers(&sibling.dot));
+        let is_foreign =
+            |sibling: &Sibling| self.disks.iter().all(|disk| disk.directory != sibling.dot.history.directory);
+        if after.siblings().iter().filter(is_new).any(is_foreign) {
+            self.timeline.foreign_write_synced(key, time::now());
+        }
     }
 
     /// The siblings that this node has written itself, as their coordinator.
