@@ -50,6 +50,7 @@ async fn drain_lists_undelivered_hints_and_they_are_delivered_after_a_restart() 
     for key in 0..60 {
         carts.put(format!("k{key}"), "v").w(level("all")).pw(level("quorum")).await.unwrap();
     }
+    cluster.wait_noticed_dead(5).await;
     let hints = starling.json(0, &["node", "hints"]);
     // Any holder outside the zone of n5 shares partitions with n5, so its stop is not safe.
     let for_n5 = list(&hints["hints"]).iter().find(|hints| hints["target"] == "n5" && hints["node"] != "n2").unwrap();
