@@ -4,20 +4,22 @@
 //!    another origin are refused. No response allows another origin to read it.
 //! 2. A foreign site can point its own name at this node, and so become the same origin (DNS rebinding). So a browser has to use
 //!    an IP address or a name that the operator has listed.
-//! 3. Over TLS, a browser adds its user's password or certificate to each request. A foreign page could learn whether a
-//!    key exists from whether its request fails. So foreign pages may only link to this node.
+//! 3. A foreign page could learn whether a key exists from whether its request fails. So foreign pages may only link to
+//!    this node. Browsers do not always say where a read comes from, so every response also forbids its use by other origins.
 //!
 //! Clients that are not browsers send none of the browser headers, and are not checked.
 
 use std::net::IpAddr;
 
-use hyper::header::{HOST, ORIGIN, USER_AGENT};
+use hyper::header::{HOST, HeaderName, HeaderValue, ORIGIN, USER_AGENT};
 use hyper::http::uri::Authority;
 use hyper::{HeaderMap, Request, StatusCode};
 
 use crate::config::Config;
 use crate::http::error::HttpError;
 use crate::http::transport::Channel;
+
+const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
 
 /// # Errors
 /// 403 with the reason.
@@ -39,11 +41,16 @@ pub fn check<B>(config: &Config, channel: &Channel, request: &Request<B>) -> Res
         let message = "a page of another site may not change data: send the request from your server";
         return Err(HttpError::refused(StatusCode::FORBIDDEN, message));
     }
-    if channel.is_tls() && header("sec-fetch-dest") != Some("document") {
-        let message = "a page of another site may not use your login: send the request from your server";
+    if header("sec-fetch-dest") != Some("document") {
+        let message = "a page of another site may not read data or use your login: send the request from your server";
         return Err(HttpError::refused(StatusCode::FORBIDDEN, message));
     }
     Ok(())
+}
+
+/// The browser then treats a success and an error alike, if another origin has asked.
+pub fn forbid_other_origins(response: &mut HeaderMap) {
+    response.insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
 }
 
 pub fn is_browser(headers: &HeaderMap) -> bool {

@@ -214,7 +214,8 @@ async fn answer(
         }
         Err(refusal) => refusal.into_response(),
     };
-    let response = receipt.add_to(response).await;
+    let mut response = receipt.add_to(response).await;
+    browsers::forbid_other_origins(response.headers_mut());
     api.responses.note(response.status());
     Ok(response.map(|body| AnswerBody { body, open }))
 }

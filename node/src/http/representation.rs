@@ -35,7 +35,6 @@ use crate::services::coordinator::response::has_context;
 
 /// The end of the year 9999, which is the latest date that HTTP can express.
 const LAST_SECOND: u64 = 253_402_300_799;
-const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
 const TRUE: HeaderValue = HeaderValue::from_static("true");
 
 /// The result of a read, at the time of its answer.
@@ -215,10 +214,9 @@ impl Snapshot {
     }
 }
 
-/// A stored page or script must not run with the privileges of this origin, and no other site may embed a value.
+/// A stored page or script must not run with the privileges of this origin.
 pub fn add_sandbox(headers: &mut HeaderMap) {
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
-    headers.insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }
 

@@ -162,7 +162,10 @@ async fn a_foreign_site_cannot_use_a_browser() {
         "its name leads here"
     );
     http.send("GET", ALICE, &[browser, ("Host", "other.example:7480")], "").await.expect_saying(403, "http_hosts");
-    http.send("GET", ALICE, &[browser, ("Host", "localhost:7480")], "").await.expect(404);
+    let missing = http.send("GET", ALICE, &[browser, ("Host", "localhost:7480")], "").await.expect(404);
+    assert_eq!(missing.header("Cross-Origin-Resource-Policy"), "same-origin", "a 404 must look like a value");
+    let fetch = [browser, ("Sec-Fetch-Site", "cross-site"), ("Sec-Fetch-Dest", "empty")];
+    http.send("GET", ALICE, &fetch, "").await.expect_saying(403, "may not read");
 
     assert_eq!(post(&[("Origin", &own)]).await, 204);
     assert_eq!(post(&[("Origin", "http://db.example:80"), ("Host", "db.example:80")]).await, 204);
