@@ -36,7 +36,7 @@ use clap::Parser;
 use mimalloc::sys::{mi_option_purge_delay, mi_option_set_default};
 
 use crate::commands::lock::watchdog;
-use crate::dispatch::mistakes::{refuse, warn_of_months};
+use crate::dispatch::mistakes::refuse;
 use crate::dispatch::{Cli, Command};
 use crate::output::{Failure, Format, Out, listen_for_ctrl_c};
 
@@ -66,7 +66,6 @@ fn main() -> ExitCode {
         unsafe { mi_option_set_default(mi_option_purge_delay, BACKUP_PURGE_DELAY_MILLIS) };
     }
     let out = Out::new(cli.global.output);
-    warn_of_months(&words, &out);
     run(cli, &out).unwrap_or_else(|failure| out.exit_with(&failure))
 }
 

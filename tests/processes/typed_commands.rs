@@ -52,12 +52,10 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ttl_that_looks_like_minutes_but_means_months_gets_a_warning() {
+async fn a_ttl_that_could_mean_minutes_or_months_is_refused() {
     let (_cluster, cli) = Cli::with_nodes(1).await;
-    for (ttl, warns) in [("--ttl 30M", true), ("--ttl=1M", true), ("--ttl 30m", false), ("--ttl 30months", false)] {
-        let output = cli.0.run(&words(&format!("sets add carts alice M {ttl}")));
-        assert_eq!((output.code, output.stderr.contains("means months")), (Some(0), warns), "{ttl}");
-    }
+    cli.refuses(2, "sets add carts alice figs --ttl 30M", "write `m` for minutes");
+    cli.json(0, "sets add carts alice figs --ttl 30months");
 }
 
 #[tokio::test(flavor = "multi_thread")]

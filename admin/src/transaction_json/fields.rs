@@ -19,9 +19,10 @@ use starling_proto::bulk::MAX_BULK_KEYS;
 use starling_proto::data::Ttl;
 
 use crate::blob::Blob;
+use crate::units::DurationText;
 
 pub const TTL_SYNTAX: &str =
-    "never, keep, default, a number of seconds, or a duration such as 30m, from 1ms to 100years";
+    "never, keep, default, a number of seconds, or a duration such as 30m or 6months, from 1ms to 100years";
 
 /// A key or a value: a string, or the object that answers use.
 pub struct TextOrBlob(pub Bytes);
@@ -78,7 +79,7 @@ pub fn parse_lifetime(text: &str) -> Option<Lifetime> {
         // humantime panics on some sums near 2^64 seconds. Such inputs are longer than 20 characters, so refuse long
         // texts.
         Err(_) if text.len() > 20 => None,
-        Err(_) => humantime::parse_duration(text).ok(),
+        Err(_) => text.parse::<DurationText>().ok().map(Duration::from),
     };
     Lifetime::try_from(duration?).ok()
 }

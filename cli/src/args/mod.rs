@@ -18,6 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
+use starling_admin::units::DurationText;
 use starling_core::bucket_type::TypeProperties;
 use starling_core::ids::RequestId;
 use starling_core::name::{BucketName, BucketType, InvalidName, MAX_KEY_BYTES, ObjectKey};
@@ -208,9 +209,8 @@ pub fn parse_ttl(text: &str) -> Result<Ttl, String> {
     if text == "never" { Ok(Ttl::Never) } else { parse_duration(text).map(Ttl::After) }
 }
 
-/// Replaces the errors of `humantime`, which only name positions in the text.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text).map_err(|_| "expected a duration such as 500ms, 90s, 5m or 1h 30m".to_owned())
+    text.parse::<DurationText>().map(Duration::from).map_err(|error| error.to_string())
 }
 
 pub fn parse_limit(text: &str) -> Result<usize, String> {

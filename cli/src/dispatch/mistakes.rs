@@ -45,15 +45,6 @@ pub fn refuse(error: clap::Error, words: &[String], format: Format) -> ExitCode 
     failure.exit()
 }
 
-/// `30M` is a valid TTL of 30 months, but people often mean minutes.
-pub fn warn_of_months(words: &[String], out: &Out) {
-    let options: Vec<&str> =
-        words.iter().take_while(|word| *word != "--").flat_map(|word| word.splitn(2, '=')).collect();
-    if options.windows(2).any(|pair| pair[0] == "--ttl" && pair[1].contains('M')) {
-        out.warn("`M` in --ttl means months: write `m` for minutes, or `months` to avoid this note");
-    }
-}
-
 /// Adds a suggestion if there is one, and shortens long arguments, which would hide the error. `words` excludes the
 /// name of the binary.
 fn explain(mut error: clap::Error, words: &[String]) -> clap::Error {

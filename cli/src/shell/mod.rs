@@ -24,7 +24,7 @@ use starling_admin::units::plural;
 
 use crate::args::{Global, xdg_dir};
 use crate::connect::session::Session;
-use crate::dispatch::mistakes::{refuse, warn_of_months};
+use crate::dispatch::mistakes::refuse;
 use crate::dispatch::{self, Cli, Command};
 use crate::output::{Failure, Format, Kind, Out};
 use crate::shell::completion::Completer;
@@ -176,7 +176,6 @@ impl Shell {
         };
         let cli = self.with_defaults(cli);
         let out = Out::new(cli.global.output);
-        warn_of_months(&words, &out);
         if matches!(&cli.command, Command::Lock(args) if args.takes_signals()) {
             return out.exit_with(
                 &Failure::usage("`lock run` works only outside this shell").hint("use `lock acquire` here"),

@@ -302,6 +302,7 @@ mod tests {
         let millis = |text| parse_lifetime(text).map(|lifetime| lifetime.get().as_millis());
         assert_eq!(["90", "0.25", "30m"].map(millis), [Some(90_000), Some(250), Some(1_800_000)]);
         assert_eq!(["0", "-1", "NaN", "inf", "1e300", "101years", ""].map(millis), [None; 7]);
+        assert_eq!(millis("30M"), None, "minutes or months");
         assert_eq!(millis("18446744073709551615s1000000000ns"), None);
     }
 }
