@@ -77,6 +77,8 @@ async fn counters_sets_and_maps_are_changed_read_and_deleted() {
     assert!(text(&extended["expires_at"]) > text(&read["expires_at"]) && extended.get("ttl_ignored").is_none());
     assert_eq!(cli.json(0, "counters add views home 0 --ttl 1m --extend-ttl")["ttl_ignored"], true);
     cli.refuses(1, "counters add views home --extend-ttl", "no TTL to extend by");
+    cli.json(0, "sets add tags kept figs");
+    cli.refuses(1, "sets add tags kept milk --ttl 1h --extend-ttl", "created without a TTL");
     cli.json(0, &format!("counters delete views home --context={}", text(&read["context"])));
     assert_eq!(cli.text(0, "counters get views home"), "-5\n", "an unseen increment survives");
     cli.refuses(1, &format!("counters add views home {}", i64::MIN), "64 bits");

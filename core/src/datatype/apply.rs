@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::entry::{Content, Entry, EntryHash, SeenTotal};
 use super::read::{Visible, entries, resets, sums, visible};
-use super::ttl::ExpiryPlan;
+use super::ttl::{ExpiryPlan, expiry_of};
 use super::{FieldType, TypedWrite, UpdateAttempt, UpdateRefused};
 use crate::clock::{Dot, History};
 use crate::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused, check_write, next_stamp};
@@ -57,6 +57,9 @@ pub(crate) fn apply(
     check_write(object, own_counter.as_ref(), write, minter)?;
     if typed.has_removals() && !object.clock().covers_all(&write.seen.clock) && !fault::is_on(Fault::RemoveOnlyHeld) {
         return Err(UpdateRefused::UnseenContext.into());
+    }
+    if typed.extends_ttl && expiry_of(object, typed.time.now) == Some(None) {
+        return Err(UpdateRefused::NeverExpires.into());
     }
 
     let expiry = ExpiryPlan::new(object, typed, write.value.until());

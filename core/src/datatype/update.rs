@@ -85,6 +85,10 @@ pub enum UpdateRefused {
     Unconfirmed,
     #[error("the counter would exceed 64 bits")]
     Overflow,
+    #[error(
+        "the key was created without a TTL, so it has none to extend: delete the key, and write it again with a TTL"
+    )]
+    NeverExpires,
     #[error("the key would hold {count} {unit}, over the limit of {limit}: remove some, or use several keys")]
     Full { count: usize, unit: &'static str, limit: usize },
 }

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use starling_core::datatype::{DataType, MAX_ENTRY_BYTES, ONLY_FIELD, TypedWrite, Update, UpdateAttempt};
+use starling_core::coordinate::Mutation;
+use starling_core::datatype::{
+    DataType, MAX_ENTRY_BYTES, ONLY_FIELD, TypedWrite, Update, UpdateAttempt, UpdateRefused,
+};
 use starling_core::expiry::{ExpiryTime, KnownClocks};
 use starling_core::kind::ValueKind;
 use starling_core::object::GcReason;
@@ -20,12 +23,23 @@ impl Node {
     }
 
     fn update_at(&mut self, time: ExpiryTime, ttl: u64, extends: bool, change: impl FnOnce(&mut Update)) {
+        let write = self.update_with_ttl(time, ttl, extends, change);
+        self.apply(write).unwrap();
+    }
+
+    fn update_with_ttl(
+        &mut self,
+        time: ExpiryTime,
+        ttl: u64,
+        extends: bool,
+        change: impl FnOnce(&mut Update),
+    ) -> Mutation {
         self.now = time.now;
         let (value, attempt) = (encoded(change).expiring_at(WallTime(time.now.0 + ttl)), Some(UpdateAttempt::Apply));
         let typed = TypedWrite::new(self.data_type, &value, attempt, time).unwrap().extending_ttl(extends);
         let mut write = self.request(value, attempt);
         write.typed = Some(typed.into());
-        self.apply(write).unwrap();
+        write
     }
 
     fn shown_at(&self, now: u64) -> String {
@@ -117,15 +131,21 @@ fn an_update_keeps_a_retried_addition_whose_first_attempt_has_expired() {
 
 #[test]
 fn an_extension_neither_shortens_a_life_nor_outlives_a_delete() {
-    let [mut a, mut permanent] = nodes(DataType::Set);
+    let [mut a] = nodes(DataType::Set);
     a.update_at(at(1), 1000, true, add("figs"));
     a.extend_at(2, add("milk"));
     assert_eq!(a.expiry(), Some(WallTime(1001)));
     a.delete();
     assert!(a.object.is_tombstone());
+}
+
+#[test]
+fn an_extension_of_a_key_that_never_expires_is_refused() {
+    let [mut permanent] = nodes(DataType::Set);
     permanent.update(add("figs")).unwrap();
-    permanent.extend_at(2, add("milk"));
-    assert_eq!((permanent.expiry(), permanent.shown_at(999).as_str()), (None, r#"["figs","milk"]"#));
+    let extension = permanent.update_with_ttl(at(2), TTL, true, add("milk"));
+    assert_eq!(permanent.apply(extension).unwrap_err(), UpdateRefused::NeverExpires.into());
+    assert_eq!(permanent.shown_at(999), r#"["figs"]"#);
 }
 
 #[test]

@@ -43,9 +43,12 @@ pub fn exceeded_limit(refused: &WriteRefused) -> Option<KeyLimit> {
         | WriteRefused::Forgotten
         | WriteRefused::ConditionNotMet(_)
         | WriteRefused::DirectoryCopied(_)
-        | WriteRefused::Update(UpdateRefused::UnseenContext | UpdateRefused::Unconfirmed | UpdateRefused::Overflow) => {
-            None
-        }
+        | WriteRefused::Update(
+            UpdateRefused::UnseenContext
+            | UpdateRefused::Unconfirmed
+            | UpdateRefused::Overflow
+            | UpdateRefused::NeverExpires,
+        ) => None,
     }
 }
 
