@@ -1,10 +1,8 @@
 """Consumers of the change feed lose no event: `watch --exec`, the guide's consumer, and a standard SSE client."""
 
-import os
 import re
 import shlex
 import sqlite3
-import subprocess
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -19,7 +17,7 @@ from cluster import ROOT, WAIT_LIMIT, Cluster, eventually
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
     with Cluster(1, "--replica-timeout", "30s", "--request-timeout", "60s") as cluster:
-        for bucket in ["orders", "piped", "carts", "cut", "killed"]:
+        for bucket in ["orders", "carts", "cut", "killed"]:
             cluster.run("bucket", "set", bucket, "--feed", "on")
         yield cluster
 
@@ -72,20 +70,6 @@ def test_the_command_of_a_killed_watch_keeps_other_consumers_away_until_it_ends(
     finally:
         Path("working").unlink()
     eventually("the next consumer starts", lambda: cluster.run(*watch, "cat", check=False).returncode == 0)
-
-
-def test_a_cursor_file_with_a_pipe_warns_people_but_not_a_program_that_reads_json(cluster: Cluster) -> None:
-    watch = ["watch", "piped", "--until-caught-up"]
-    assert "--exec" not in cluster.run(*watch).stderr
-    watch += ["--cursor-file", "cursor"]
-    assert "--exec" in cluster.run(*watch).stderr
-    watch += ["-o", "json"]
-    assert cluster.run(*watch).stderr == ""
-    screen, terminal = os.openpty()
-    with open(screen, "rb") as shown:
-        with open(terminal, "wb") as stderr:
-            subprocess.run(["starling", *watch], env=cluster.env, stdout=subprocess.PIPE, stderr=stderr, check=True)
-        assert b"is a pipe" in shown.readline()
 
 
 def test_the_consumer_of_the_guide_drops_deleted_and_expired_keys(cluster: Cluster) -> None:

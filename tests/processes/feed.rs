@@ -20,7 +20,7 @@ use starling_proto::data::spawn_client;
 use starling_proto::feed::{FEED_OFF, FeedRequest};
 use starling_proto::hello::{Class, Hello};
 use starling_proto::network::{Tcp, dial};
-use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually, level, text};
+use starling_tests::{Cluster, PATIENT_NODES, Starling, blocking, eventually, level, text};
 use tokio::time::{sleep, timeout};
 
 /// Only a hang takes this long.
@@ -233,7 +233,7 @@ async fn a_feed_that_is_off_a_foreign_cursor_and_an_expired_cursor_each_get_thei
     let cursor = carts.watch().page().await.unwrap().cursor;
     let file = starling.file("carts.cursor", cursor.as_str());
     assert_eq!(orders.watch().after(cursor.clone()).page().await.unwrap_err().kind(), ErrorKind::Invalid);
-    let foreign = starling.error(1, &["watch", "orders", "--cursor-file", &file]);
+    let foreign = starling.error(1, &["watch", "orders", "--cursor-file", &file, "--exec", "cat"]);
     assert!(
         text(&foreign["message"]).contains("another bucket") && text(&foreign["hint"]).contains(&file),
         "{foreign}"
@@ -248,7 +248,7 @@ async fn a_feed_that_is_off_a_foreign_cursor_and_an_expired_cursor_each_get_thei
         if kind == Some(ErrorKind::CursorExpired) { Ok(()) } else { Err(format!("{kind:?}")) }
     })
     .await;
-    let expired = starling.error(8, &["watch", "carts", "--from", "start", "--cursor-file", &file]);
+    let expired = starling.error(8, &["watch", "carts", "--from", "start", "--cursor-file", &file, "--exec", "cat"]);
     assert!(expired["kind"] == "cursor_expired" && text(&expired["hint"]).contains(&file), "{expired}");
     assert_eq!(fs::read_to_string(&file).unwrap(), cursor.as_str());
     wait_for_problem(&cluster, "feed_cursor_expired").await;
@@ -284,11 +284,13 @@ async fn the_cli_resumes_from_its_cursor_file_after_it_was_killed() {
     // Taking a cursor waits until the change log has all acknowledged writes.
     carts.watch().page().await.unwrap();
 
-    let resumed = starling.run(&[&args[..], &["--until-caught-up"]].concat());
-    assert_eq!(resumed.code, Some(0), "{}", resumed.stderr);
-    assert!(!resumed.text().contains(r#""type":"reset""#), "the file overrides --from: {}", resumed.text());
-    assert_eq!(&printed(&output) | &printed_keys(&resumed.text()), (0..30).map(key).collect::<BTreeSet<_>>());
-    let last: Value = serde_json::from_str(resumed.text().lines().last().unwrap()).unwrap();
+    let before = printed(&output);
+    let mut resume = starling.command(&[&args[..], &["--until-caught-up"]].concat());
+    assert!(blocking(|| resume.stdout(File::create(&output).unwrap()).status().unwrap()).success());
+    let resumed = fs::read_to_string(&output).unwrap();
+    assert!(!resumed.contains(r#""type":"reset""#), "the file overrides --from: {resumed}");
+    assert_eq!(&before | &printed_keys(&resumed), (0..30).map(key).collect::<BTreeSet<_>>());
+    let last: Value = serde_json::from_str(resumed.lines().last().unwrap()).unwrap();
     assert_eq!(fs::read_to_string(&file).unwrap().trim(), text(&last["cursor"]));
 
     let scanned = starling.run(&["watch", "carts", "--prefix", "k29", "--from", "start", "--until-caught-up"]);
@@ -299,7 +301,10 @@ async fn the_cli_resumes_from_its_cursor_file_after_it_was_killed() {
     drop(reader);
     let saved = fs::read(&file).unwrap();
     put_all(&carts, [key(30)]).await;
-    let unread = starling.command(&args).stdout(writer).output().unwrap();
+    let unread =
+        starling.command(&["watch", "carts", "--from", "start", "-o", "json"]).stdout(writer).output().unwrap();
     assert!(unread.status.success() && unread.stderr.is_empty(), "a closed pipe ends the command quietly: {unread:?}");
+    let piped = starling.error(2, &["watch", "carts", "--cursor-file", file.to_str().unwrap(), "--until-caught-up"]);
+    assert!(text(&piped["hint"]).contains("--exec"), "{piped}");
     assert_eq!(fs::read(&file).unwrap(), saved, "the cursor does not pass events that nobody has read");
 }

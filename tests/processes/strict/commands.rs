@@ -127,7 +127,8 @@ async fn a_strict_bucket_is_listed_watched_and_emptied() {
         })
         .await;
     }
-    let watch = format!("watch b --type strict --until-caught-up --cursor-file {}/cursor", cli.0.home().display());
+    let watch =
+        format!("watch b --type strict --until-caught-up --exec cat --cursor-file {}/cursor", cli.0.home().display());
     assert_eq!(cli.text(0, &format!("{watch} --from start")).matches("changed\t").count(), 2);
     cli.json(0, "strict add b c 7");
     cli.json(0, "strict delete b a");

@@ -101,7 +101,8 @@ async fn a_watch_prints_items_and_the_key_attributes_of_deleted_items() {
     let dir = tempfile::tempdir().unwrap();
     let cursor = format!("--cursor-file={}/cursor", dir.path().display());
     let last_change = || {
-        let watch = ["watch", "orders", "--type=tables", "--from=start", "--until-caught-up", "-o", "json", &cursor];
+        let watch =
+            ["watch", "orders", "--type=tables", "--from=start", "--until-caught-up", "-ojson", "--exec=cat", &cursor];
         let printed = String::from_utf8(starling.run(&watch).stdout).unwrap();
         let mut events = printed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
         events.rfind(|event| event["type"] == "change").unwrap()

@@ -2,13 +2,13 @@
 //!
 //! The cursor of a page is saved only after the page was printed, or after the command of `--exec` has handled it. So a
 //! watch that is killed may repeat events when it is started again, but never loses any. That is also why ctrl-C needs no
-//! handler. Only the reader of a pipe can lose events, because it acknowledges nothing.
+//! handler. The reader of a pipe acknowledges nothing, so a pipe is refused if the cursor is saved.
 
 mod consumer;
 mod cursor_file;
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
+use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -26,7 +26,7 @@ use crate::args::{BucketArg, Global, bytes_parser, parse_duration, parse_partiti
 use crate::commands::other_types;
 use crate::connect::session::Session;
 use crate::connect::table::{self, describe};
-use crate::output::{Failure, Format, Intent, Kind, Out};
+use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::watch::FeedLine;
 
 const EXAMPLES: &str = "\
@@ -42,8 +42,7 @@ Each line of text is one event, with tabs between its fields: `changed` with the
 `reset` before a scan, or `scanned` after a scan. Keys that get no event during a scan do not exist. Events may repeat, and \
 states in between may be skipped.
 
-To feed a program, use --exec instead of a pipe. If the reader of a pipe fails, the cursor file is already past the events \
-that the reader has not handled.
+With --cursor-file, the output must not be a pipe. To feed a program, use --exec.
 
 If the cluster stops serving the feed, the command keeps trying for 5 minutes. It exits with 8 if its cursor has expired.";
 
@@ -91,6 +90,9 @@ enum Start {
 }
 
 pub async fn run(mut args: WatchArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+    if args.cursor_file.is_some() && args.exec.is_none() {
+        refuse_pipe()?;
+    }
     let file = args.cursor_file.as_deref().map(CursorFile::open).transpose()?;
     let _lock = file.as_ref().filter(|_| args.exec.is_some()).map(CursorFile::lock).transpose()?;
     let saved = file.as_ref().map(CursorFile::read).transpose()?.flatten();
@@ -109,9 +111,6 @@ pub async fn run(mut args: WatchArgs, global: &Global, out: &Out) -> Result<Exit
         None
     };
     out.note(args.beginning(&start));
-    if file.is_some() && args.exec.is_none() {
-        warn_if_piped(out);
-    }
     loop {
         let lines = FeedLine::of_page(&bucket, key_schema.as_ref(), &page);
         match &args.exec {
@@ -133,15 +132,16 @@ pub async fn run(mut args: WatchArgs, global: &Global, out: &Out) -> Result<Exit
     }
 }
 
-fn warn_if_piped(out: &Out) {
-    if fstat(io::stdout()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo) {
-        // With JSON, programs expect only a failure on standard error. A person at a terminal still needs the warning.
-        let format = if io::stderr().is_terminal() { Format::Human } else { out.format() };
-        Out::new(format).warn(
-            "the output is a pipe: if its reader fails, the cursor file skips the events that the reader has not \
-             handled. With `--exec COMMAND`, the cursor is saved only after the command has succeeded",
-        );
+/// Some shells and runtimes connect their children with sockets instead of pipes.
+fn refuse_pipe() -> Result<(), Failure> {
+    let output = fstat(io::stdout()).map(|stat| FileType::from_raw_mode(stat.st_mode));
+    if !matches!(output, Ok(FileType::Fifo | FileType::Socket)) {
+        return Ok(());
     }
+    Err(Failure::usage("the output is a pipe: if its reader fails, the cursor file would skip the unhandled events")
+        .hint(
+            "with `--exec COMMAND`, the cursor is saved only after the command has succeeded; `--exec cat` only prints",
+        ))
 }
 
 /// Reads one page. After a temporary failure, it tells the user and keeps trying.
