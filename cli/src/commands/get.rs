@@ -1,5 +1,6 @@
 //! `starling get`, which also serves the `get` of `counters`, `sets`, `maps` and `strict`.
 
+use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 
 use clap::Args;
@@ -16,7 +17,7 @@ use crate::connect::session::Session;
 use crate::connect::table;
 use crate::output::{Failure, Intent, NOT_FOUND, Out};
 use crate::report::datatype::TypedReport;
-use crate::report::get::GetReport;
+use crate::report::get::{GetReport, Sibling};
 use crate::report::trace::Traced;
 use crate::report::write::overwrite_advice;
 
@@ -31,8 +32,8 @@ Examples:
   starling get views home --type counters  as `starling counters get`
   starling get carts alice -o json | jq -r .context
 
-The context is for `starling put --context`, which replaces exactly what was read. A terminal shows it with siblings or with \
---explain; files and pipes always get it.";
+A file or a pipe gets only the value, and a line break after text that lacks one. The context is for `starling put --context`, \
+which replaces exactly what was read. It is shown with siblings, with --explain, and in JSON.";
 
 /// Read a key: its value, or all its siblings
 #[derive(Debug, Args)]
@@ -82,6 +83,10 @@ pub async fn run(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, 
         out.note(report.not_found());
     } else if is_raw {
         out.raw(only_value(&key, &fetched)?)?;
+    } else if let [only] = report.siblings.as_slice()
+        && !(out.is_json() || args.explain || args.trace || io::stdout().is_terminal())
+    {
+        print_for_program(only, out)?;
     } else {
         out.print(&Traced { report, trace })?;
     }
@@ -106,6 +111,19 @@ async fn fetch(args: &GetArgs, key: &ObjectKey, session: &Session) -> Result<Fet
         }
     };
     fetched.map_err(|error| session.key_failure(key, error, Intent::Read))
+}
+
+/// Escapes nothing, because no terminal shows the value.
+fn print_for_program(sibling: &Sibling, out: &Out) -> Result<(), Failure> {
+    let value = &sibling.value.0;
+    out.raw(value)?;
+    if str::from_utf8(value).is_ok_and(|text| !text.ends_with('\n')) {
+        out.raw(b"\n")?;
+    }
+    if let Some(at) = &sibling.expires_at {
+        out.note(format!("expires {at}"));
+    }
+    Ok(())
 }
 
 fn only_value<'a>(key: &ObjectKey, fetched: &'a Fetched) -> Result<&'a [u8], Failure> {

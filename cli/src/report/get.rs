@@ -15,7 +15,6 @@ use starling_import::export::fields_of;
 
 use crate::output::explain::{Explain, ReplicaResult};
 use crate::output::{Page, Report, Tone};
-use crate::report::shows_context;
 
 /// A command takes only one of `--replica` and `--explain`. The second example has both, to show all fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
@@ -118,7 +117,7 @@ impl Report for GetReport {
             siblings => show_siblings(siblings, page),
         }
         let context = self.context.as_ref();
-        if let Some(context) = context.filter(|_| shows_context(self.siblings.len(), self.explain.as_ref(), page)) {
+        if let Some(context) = context.filter(|_| self.siblings.len() > 1 || self.explain.is_some()) {
             page.blank();
             page.line(format!("{} {context}", page.paint("context", Tone::Faint)));
         }
@@ -175,7 +174,7 @@ pub mod tests {
 
     #[test]
     fn one_value_is_shown_as_it_is() {
-        assert_eq!(report(&["3 apples"]).text(), "3 apples\n\ncontext AQI\n");
+        assert_eq!(report(&["3 apples"]).text(), "3 apples\n");
     }
 
     #[test]
@@ -208,7 +207,7 @@ context AQI
             report.siblings[0].expires_at = Some("2026-11-02T10:41:12.345Z".to_owned());
             report
         };
-        let expected = "3 apples\n\nexpires 2026-11-02T10:41:12.345Z\n\ncontext AQI\n";
+        let expected = "3 apples\n\nexpires 2026-11-02T10:41:12.345Z\n";
         assert_eq!(expiring(&["3 apples"]).text(), expected);
         let two = expiring(&["3 apples", "4 pears"]).text();
         assert!(two.contains("written 2026-11-02T10:11:12.345Z  expires 2026-11-02T10:41:12.345Z\n3 apples"), "{two}");
@@ -217,7 +216,7 @@ context AQI
     }
 
     #[test]
-    fn a_deleted_key_keeps_its_context() {
-        assert_eq!(report(&[]).text(), "carts/alice: not found, it was deleted or has expired\n\ncontext AQI\n");
+    fn a_deleted_key_is_not_found() {
+        assert_eq!(report(&[]).text(), "carts/alice: not found, it was deleted or has expired\n");
     }
 }

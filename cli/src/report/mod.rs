@@ -71,12 +71,6 @@ fn show_silent(nodes: &[SilentNode], page: &mut Page) {
     }
 }
 
-/// Whether the text shows the context of a key. A pipe always gets it, for scripts. A terminal gets it only with `--explain`, or
-/// if there are siblings to resolve.
-fn shows_context(siblings: usize, explain: Option<&Explain>, page: &Page) -> bool {
-    !page.is_on_terminal() || siblings > 1 || explain.is_some()
-}
-
 /// Writes an identifier as text.
 pub fn as_text<S: Serializer>(id: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(id)

@@ -14,7 +14,6 @@ use starling_proto::data::Expiry;
 
 use crate::output::explain::{Explain, ReplicaResult, RequiredAnswers};
 use crate::output::{Page, Report, Tone};
-use crate::report::shows_context;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct WriteReport {
@@ -114,7 +113,9 @@ impl Report for WriteReport {
             page.line(format!("{} {at}", page.paint("expires", Tone::Faint)));
         }
         let context = self.context.as_ref();
-        if let Some(context) = context.filter(|_| shows_context(self.siblings, self.explain.as_ref(), page)) {
+        // A pipe always gets the context, for the next write of a script.
+        let is_wanted = !page.is_on_terminal() || self.siblings > 1 || self.explain.is_some();
+        if let Some(context) = context.filter(|_| is_wanted) {
             page.line(format!("{} {context}", page.paint("context", Tone::Faint)));
         }
         if let Some(explain) = &self.explain {
