@@ -66,6 +66,13 @@ async fn bidirectional_overrides_do_not_reach_the_terminal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pipe_gets_only_the_value() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    cli.json(0, "put carts alice {\"figs\":3}\r --ttl 1h");
+    assert_eq!(cli.text(0, "get carts alice"), "{\"figs\":3}\r\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn counters_sets_and_maps_are_changed_read_and_deleted() {
     let (_cluster, cli) = Cli::with_nodes(1).await;
     assert_eq!(cli.text(0, "counters add views home --ttl 1h"), "1\n");
@@ -126,7 +133,8 @@ async fn a_command_with_a_type_reaches_only_that_type_and_a_miss_names_the_other
     cli.hints("keys views", "use `--type counters`").await;
     cli.hints("export views", "need their own export with `--type counters`").await;
     cli.hints("bucket set views --r quorum", "use `--type counters`").await;
-    cli.hints("delete views home", "`starling counters get views home`").await;
+    cli.refuses(1, "delete views home", "use `--type counters`");
+    cli.hints("delete views home --type default", "`starling counters get views home`").await;
     cli.hints("buckets", "other types have 1 bucket: views (counters)").await;
     assert_eq!(cli.text(0, "buckets --type counters"), "views\n");
     cli.json(0, "put views plain text");

@@ -7,7 +7,7 @@ use starling_client::{Context, Stored};
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::quorum::Level;
 
-use crate::args::{Global, KeyArgs, TypeArg, WriteArgs};
+use crate::args::{Global, KeyArgs, WriteArgs, type_parser};
 use crate::commands::other_types;
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
@@ -31,8 +31,9 @@ For a strict key, --context is a condition. A lock can be deleted only after its
 pub struct TypedDeleteArgs {
     #[command(flatten)]
     pub delete: DeleteArgs,
-    #[command(flatten)]
-    pub of: TypeArg,
+    /// The bucket type. Without it, the command fails if only another type has the key
+    #[arg(long = "type", value_name = "TYPE", value_parser = type_parser())]
+    pub bucket_type: Option<BucketType>,
 }
 
 #[derive(Debug, Args)]
@@ -49,12 +50,22 @@ pub struct DeleteArgs {
     pub write: WriteArgs,
 }
 
-pub async fn run(args: DeleteArgs, bucket_type: BucketType, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let key = args.place.object(bucket_type)?;
+/// `named_type` is `None` if the user has not named one.
+pub async fn run(
+    args: DeleteArgs,
+    named_type: Option<BucketType>,
+    global: &Global,
+    out: &Out,
+) -> Result<ExitCode, Failure> {
+    let key = args.place.object(named_type.unwrap_or_default())?;
     let session = Session::open(global, args.write.timeout.timeout).await?;
     let key = table::object(key, &session).await?;
     session.check_write(key.bucket(), args.write.quorum.w, args.write.quorum.pw)?;
     session.check_read(key.bucket(), args.r, Level::Default)?;
+    // A context proves the type, and a repeated delete may have removed the key already.
+    if named_type.is_none() && args.context.is_none() && args.write.request.is_none() {
+        other_types::check_key(&key, &session).await?;
+    }
     let (stored, trace) =
         traced(args.write.trace, &session, out, async |session| delete(&args, &key, session).await).await?;
     let names = args.write.explain.then_some(&session.names);

@@ -1,6 +1,6 @@
 //! Tells the user when another bucket type has the same key or bucket name.
 //!
-//! These notes are only hints. So their requests may fail, and are not sent if the output is JSON.
+//! The notes are only hints. So their requests may fail, and are not sent if the output is JSON.
 
 use std::time::Duration;
 
@@ -13,22 +13,41 @@ use starling_core::name::{BucketName, BucketType, ObjectKey};
 
 use crate::connect::session::Session;
 use crate::connect::table::describe;
-use crate::output::{Kind, Out};
+use crate::output::{Failure, Kind, Out};
 
 /// The longest delay for a hint.
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Fails if the key has no value, but another type has this key. A key that the user may not read counts as absent there.
+pub async fn check_key(key: &ObjectKey, session: &Session) -> Result<(), Failure> {
+    let own = session.bucket(key.bucket()).get(key.key().clone()).await;
+    if !own.is_ok_and(|fetched| !fetched.is_found()) {
+        return Ok(());
+    }
+    let Some(other) = namesakes_with_key(key, &session.client()).await.into_iter().next() else { return Ok(()) };
+    let found = other.bucket().bucket_type();
+    Err(Failure::failed(format!("only the type `{found}` has this key, so nothing was changed")).hint(format!(
+        "use `--type {found}` for that key, which `{}` shows; or use `--type default`",
+        key_command("get", &other)
+    )))
+}
+
 /// Names the other types that have this key.
 pub async fn note_key(key: &ObjectKey, session: &Session, out: &Out) {
     let Some(client) = client_for_hints(session, out) else { return };
+    for other in namesakes_with_key(key, &client).await {
+        out.note(format!("the type `{}` has this key: `{}`", other.bucket().bucket_type(), key_command("get", &other)));
+    }
+}
+
+async fn namesakes_with_key(key: &ObjectKey, client: &Client) -> Vec<ObjectKey> {
     let look = async |bucket: BucketName| {
-        let (bucket_type, other) = (bucket.bucket_type(), ObjectKey::new(bucket.clone(), key.key().clone()).ok()?);
+        let other = ObjectKey::new(bucket.clone(), key.key().clone()).ok()?;
         let get = client.bucket_named(bucket).get(key.key().clone());
         let get = if other.bucket().properties().uses_paxos() { get.stale() } else { get };
-        let is_found = get.await.ok()?.is_found();
-        is_found.then(|| format!("the type `{bucket_type}` has this key: `{}`", key_command("get", &other)))
+        get.await.ok()?.is_found().then_some(other)
     };
-    join_all(namesakes(key.bucket()).map(look)).await.into_iter().flatten().for_each(|note| out.note(note));
+    join_all(namesakes(key.bucket()).map(look)).await.into_iter().flatten().collect()
 }
 
 /// Names the other types that have keys of this group. `group_key` is the group with its `/`.

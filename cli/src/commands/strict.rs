@@ -146,7 +146,7 @@ pub async fn run(args: StrictArgs, global: &Global, out: &Out) -> Result<ExitCod
         StrictCommand::Put(args) => put::run(args.into_put(), global, out).await,
         StrictCommand::Delete(args) => {
             let bucket_type = args.of.bucket_type;
-            delete::run(args.into_delete(), bucket_type, global, out).await
+            delete::run(args.into_delete(), Some(bucket_type), global, out).await
         }
         StrictCommand::Add(args) => add(args, global, out).await.map(|()| ExitCode::SUCCESS),
     }

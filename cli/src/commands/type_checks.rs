@@ -60,10 +60,8 @@ impl PutArgs {
 impl TypedDeleteArgs {
     pub fn check_type(&self) -> Result<(), Failure> {
         let DeleteArgs { context, r, write, .. } = &self.delete;
-        if !self.of.bucket_type.properties().uses_paxos() {
-            return Ok(());
-        }
-        check_strict_write(self.of.bucket_type, write, *r, context.as_ref())
+        let Some(strict) = self.bucket_type.filter(|named| named.properties().uses_paxos()) else { return Ok(()) };
+        check_strict_write(strict, write, *r, context.as_ref())
     }
 }
 

@@ -166,7 +166,7 @@ async fn run_command(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
     match command {
         Command::Get(args) => get::run(args, &global, out).await,
         Command::Put(args) => put::run(args, &global, out).await,
-        Command::Delete(args) => delete::run(args.delete, args.of.bucket_type, &global, out).await,
+        Command::Delete(args) => delete::run(args.delete, args.bucket_type, &global, out).await,
         Command::Counters(args) => counters::run(args, &global, out).await,
         Command::Sets(args) => sets::run(args, &global, out).await,
         Command::Maps(args) => maps::run(args, &global, out).await,

@@ -56,6 +56,6 @@ pub async fn run(args: CountersArgs, global: &Global, out: &Out) -> Result<ExitC
             COUNTERS.update(update, RemovalArgs::default(), add, global, out).await
         }
         CountersCommand::Get(args) => COUNTERS.get(args, global, out).await,
-        CountersCommand::Delete(args) => delete::run(args, COUNTERS.name, global, out).await,
+        CountersCommand::Delete(args) => delete::run(args, Some(COUNTERS.name), global, out).await,
     }
 }

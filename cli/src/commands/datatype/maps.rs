@@ -91,7 +91,7 @@ pub async fn run(args: MapsArgs, global: &Global, out: &Out) -> Result<ExitCode,
             MAPS.update(update, removal, change, global, out).await
         }
         MapsCommand::Get(args) => MAPS.get(args, global, out).await,
-        MapsCommand::Delete(args) => delete::run(args, MAPS.name, global, out).await,
+        MapsCommand::Delete(args) => delete::run(args, Some(MAPS.name), global, out).await,
     }
 }
 

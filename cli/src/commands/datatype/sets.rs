@@ -71,6 +71,6 @@ pub async fn run(args: SetsArgs, global: &Global, out: &Out) -> Result<ExitCode,
             SETS.update(update, removal, |sets, key| ttl.applied_to(sets.remove(key, elements)), global, out).await
         }
         SetsCommand::Get(args) => SETS.get(args, global, out).await,
-        SetsCommand::Delete(args) => delete::run(args, SETS.name, global, out).await,
+        SetsCommand::Delete(args) => delete::run(args, Some(SETS.name), global, out).await,
     }
 }
