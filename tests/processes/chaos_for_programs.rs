@@ -45,12 +45,20 @@ fn a_command_finds_the_cluster_and_its_output_is_reported_beside_the_faults() {
 async fn a_command_that_outlasts_its_limit_is_stopped_with_its_children() {
     let starling = Starling::without_cluster();
     let pid = starling.home().join("pid");
-    let script = format!("trap 'echo cleaned up' INT; sleep 600 & echo $! >{}; wait", pid.display());
+    let script = format!("trap 'echo cleaned up' INT; setsid sleep 600 & echo $! >{}; wait", pid.display());
     let output = run(&starling, &["--duration", "5s"], &script);
     assert!(output.stderr.contains("| cleaned up"), "{}", output.stderr);
     assert_eq!((output.code, &output.json()["program"]["exit_code"]), (Some(4), &Value::Null));
     let child = Pid::from_raw(fs::read_to_string(pid).unwrap().trim().parse().unwrap()).unwrap();
     eventually("the child has ended", || async { test_kill_process(child).err().ok_or_else(String::new) }).await;
+}
+
+#[test]
+fn a_command_gets_no_logins_from_configuration_files() {
+    let starling = Starling::without_cluster();
+    let script = r#"set -eu; cat "$AWS_CONFIG_FILE" "$AWS_SHARED_CREDENTIALS_FILE" "$STARLING_CONFIG" | wc -c; exit 7"#;
+    let output = run(&starling, &[], script);
+    assert!(output.json()["program"]["exit_code"] == 7 && output.stderr.contains("s | 0\n"), "{}", output.stderr);
 }
 
 #[test]

@@ -29,10 +29,11 @@ const KEPT_LINES: usize = 10_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The time between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(5);
-/// A process that has left the command's group may keep the pipes open.
+/// A process that cannot be killed may keep the pipes open.
 const LAST_OUTPUT_WAIT: Duration = Duration::from_secs(1);
 /// These would send the command to a real cluster, or make it log in to an open one.
-const REMOVED_VARIABLES: [&str; 10] = [
+const REMOVED_VARIABLES: [&str; 11] = [
+    "AWS_DEFAULT_PROFILE",
     "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS",
     "AWS_PROFILE",
     "AWS_SESSION_TOKEN",
@@ -44,6 +45,8 @@ const REMOVED_VARIABLES: [&str; 10] = [
     "STARLING_TOKEN_FILE",
     "STARLING_USER",
 ];
+/// Configuration files can do the same, so these variables name an empty file.
+const FILE_VARIABLES: [&str; 3] = ["AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "STARLING_CONFIG"];
 
 /// What the command has done.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -187,6 +190,7 @@ fn set_environment(command: &mut Command, endpoint: &str) {
     for variable in REMOVED_VARIABLES {
         command.env_remove(variable);
     }
+    command.envs(FILE_VARIABLES.map(|variable| (variable, "/dev/null")));
     for variable in ["AWS_REGION", "AWS_DEFAULT_REGION"].into_iter().filter(|name| std::env::var_os(name).is_none()) {
         command.env(variable, "us-east-1");
     }
