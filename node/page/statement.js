@@ -133,7 +133,7 @@ async function loadPage(own) {
   let next = own.token;
   for (let requests = 1; ; requests += 1) {
     const limit = Math.min(PAGE_SIZE * 4 ** (requests - 1), MAX_LIMIT);
-    const parameters = { Statement: own.text, NextToken: next, Limit: limit, ReturnPlan: true };
+    const parameters = { Statement: own.text, NextToken: next, Limit: limit, ReturnPlan: true, RefuseLookalikes: true };
     const response = await dynamodb("ExecuteStatement", parameters, undefined, newRequestId());
     items.push(...response.Items);
     next = response.NextToken;

@@ -98,6 +98,8 @@ def test_a_statement_shows_plain_values_and_says_when_it_scans(page: Page, node:
     run(page, "SELECT total, absent, id FROM orders WHERE id = 11")
     expect_lines(page, [["total", "absent", "id"], [LONG_NUMBER, "", "11"]])
     expect(outcome).to_contain_text("scans the table orders")
+    run(page, "DELETE FROM orders WHERE customer = 'ann' AND id = 9 AND state <> \"paid\"")
+    expect(outcome).to_contain_text("a string takes single quotes")
     run(page, 'SELECT * FROM orders."by-customer"')
     expect(outcome).to_contain_text("scans the index by-customer")
     press(page, "Clear result")

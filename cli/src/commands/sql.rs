@@ -72,12 +72,12 @@ pub async fn run(args: SqlArgs, global: &Global, out: &Out) -> Result<(), Failur
     let mut request = json!({ "Statement": args.statement, "ReturnPlan": true, "Limit": args.limit.map(page_limit) });
     request["Parameters"] = parameters.iter().map(dynamodb_json).collect();
     let statement = Statement::parse(&args.statement, parameters).map_err(|mistake| args.point_at(&mistake, out))?;
+    statement.check_lookalikes().map_err(|mistake| args.point_at(&mistake, out))?;
     let session = Session::open(global, args.timeout).await?;
     let mut page = fetch(&session, &statement, &request).await?;
     if page.plan.scans() {
         out.warn(page.plan.scan_warning());
     }
-    args.warn_of_traps(&page.plan, out);
     let mut printer = Printer { out, report: SqlReport::of(&page.plan), plan: page.plan.clone(), waiting: Vec::new() };
     loop {
         let room = args.limit.map_or(usize::MAX, |limit| limit - printer.report.count);
@@ -120,21 +120,6 @@ impl SqlArgs {
         };
         value_of_plain(json, MAX_LEVELS)
             .map_err(|error| Failure::usage(format!("a parameter is invalid: {error}")).hint("--text reads it as text"))
-    }
-
-    /// Explains the forms of SQL that are valid in PartiQL, but mean something else there.
-    fn warn_of_traps(&self, plan: &Plan, out: &Out) {
-        let text = self.statement.replace(' ', "");
-        if plan.scans() && text.contains("=\"") {
-            out.warn("a word in double quotes is an attribute; a string takes single quotes");
-        }
-        let paths = text.replace('"', "").matches(&format!("{}.", plan.table_name)).count();
-        if paths > usize::from(plan.index_name.is_some()) {
-            out.warn(format!(
-                "`{}.` before a name means an attribute that is a map, and not the table",
-                plan.table_name
-            ));
-        }
     }
 
     /// Quotes the line of the mistake, and marks its place.

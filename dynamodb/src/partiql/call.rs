@@ -24,6 +24,7 @@ pub struct Source<'a> {
     parameters: Vec<&'a RawValue>,
     pub(super) is_consistent: bool,
     pub(super) returns_item_on_failure: bool,
+    pub(super) refuses_lookalikes: bool,
 }
 
 /// The `ConsumedCapacity` of a call's requests, summed for each table.
@@ -36,7 +37,11 @@ impl<'a> Source<'a> {
     /// # Errors
     /// The statement or a parameter is invalid.
     pub fn parse(&self) -> Result<Statement> {
-        Ok(Statement::parse(&self.text, self.values()?)?)
+        let statement = Statement::parse(&self.text, self.values()?)?;
+        if self.refuses_lookalikes {
+            statement.check_lookalikes()?;
+        }
+        Ok(statement)
     }
 
     pub(super) fn read(given: &mut Parameters<'a>) -> Result<Source<'a>> {
@@ -47,6 +52,7 @@ impl<'a> Source<'a> {
             parameters: parameters.transpose()?.unwrap_or_default(),
             is_consistent: given.optional("ConsistentRead")?.unwrap_or_default(),
             returns_item_on_failure: on_failure.unwrap_or_default(),
+            refuses_lookalikes: false,
         })
     }
 

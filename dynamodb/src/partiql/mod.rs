@@ -18,6 +18,7 @@ mod batch;
 mod call;
 mod keys;
 mod lexer;
+mod lookalikes;
 mod mistake;
 mod parser;
 mod plan;

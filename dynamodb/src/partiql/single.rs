@@ -49,8 +49,10 @@ impl<'a> Single<'a> {
         let positive = |limit: i64| {
             usize::try_from(limit).ok().filter(|limit| *limit > 0).ok_or(Error::validation("Limit must be at least 1"))
         };
+        let mut source = Source::read(&mut given)?;
+        source.refuses_lookalikes = given.optional("RefuseLookalikes")?.unwrap_or_default();
         let single = Single {
-            source: Source::read(&mut given)?,
+            source,
             limit: given.optional("Limit")?.map(positive).transpose()?,
             token: given.optional("NextToken")?,
             returns_plan: given.optional("ReturnPlan")?.unwrap_or_default(),

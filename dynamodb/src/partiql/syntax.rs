@@ -80,6 +80,17 @@ pub(super) struct Path {
     pub place: Place,
     pub attribute: String,
     pub steps: Vec<Step>,
+    pub spelling: Spelling,
+}
+
+/// How a path begins in the statement. The meaning is the same, but some spellings [look like SQL's](super::lookalikes).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Spelling {
+    /// The whole path is one name in double quotes.
+    Quoted,
+    /// A dot follows the first name.
+    Dotted,
+    Other,
 }
 
 #[derive(PartialEq, Eq)]

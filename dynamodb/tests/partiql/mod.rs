@@ -100,6 +100,28 @@ fn a_parameter_is_a_value_and_never_text_of_the_statement() {
 }
 
 #[test]
+fn forms_that_look_like_sql_are_found_and_each_has_another_spelling() {
+    let check = |text: &str| Statement::parse(text, Vec::new()).unwrap().check_lookalikes();
+    for (lookalike, meant) in [
+        (r#"x <> "paid""#, r#"x <> ("paid")"#),
+        (r#"NOT x IN ['a', "b"]"#, r#"NOT "x-y" IN ['a', 'b']"#),
+        (r#"begins_with(x, "p")"#, r#"7 < "p""#),
+        ("pets.x <> 1", "pets['x'] <> other.x"),
+    ] {
+        let delete = |condition| format!("DELETE FROM pets WHERE p = 1 AND s = 2 AND {condition}");
+        assert!(check(&delete(lookalike)).is_err(), "{lookalike}");
+        assert_eq!(check(&delete(meant)), Ok(()));
+    }
+    assert!(check("UPDATE pets SET pets.x = 1 WHERE p = 1 AND s = 2").is_err());
+
+    let mut server = with_indexes();
+    let mut request = json!({ "Statement": r#"SELECT * FROM pets WHERE x <> "paid""# });
+    assert!(server.call("ExecuteStatement", request.clone()).is_ok());
+    request["RefuseLookalikes"] = true.into();
+    assert!(server.call("ExecuteStatement", request).unwrap_err().message.contains("single quotes"));
+}
+
+#[test]
 fn an_error_names_its_cause_and_its_place() {
     // The mark is not a part of the statement.
     for (marked, cause) in [

@@ -63,8 +63,12 @@ async fn statements_read_all_pages_and_fail_with_the_exit_codes_of_other_command
         (6, "UPDATE orders SET total = 1 WHERE customer = 'bob' AND id = 1", "no item meets"),
         (2, "SELECT * FROM orders\nWHERE id ! 1", "(line 2, column 10)\n  WHERE id ! 1\n           ^"),
         (1, "DELETE FROM orders WHERE customer = 'ann'", "one item by customer and id"),
-        (0, "SELECT * FROM orders WHERE customer = \"ann\"", "a string takes single quotes"),
-        (0, "SELECT orders.id FROM orders WHERE customer = 'bob'", "and not the table"),
+        (
+            2,
+            "DELETE FROM orders WHERE customer = 'ann' AND id = 1 AND state <> \"paid\"",
+            "a string takes single quotes",
+        ),
+        (2, "SELECT orders.id FROM orders WHERE customer = 'bob'", "and not the table"),
         (1, "SELECT * FROM nothing", "there is no table nothing"),
     ] {
         let output = starling.run(&["sql", statement]);

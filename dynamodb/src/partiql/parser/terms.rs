@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use super::{MAX_NESTING, Parser, Result};
 use crate::json::shortened;
 use crate::partiql::lexer::Kind;
-use crate::partiql::syntax::{Function, Path, Step, Term};
+use crate::partiql::syntax::{Function, Path, Spelling, Step, Term};
 use crate::value::{Budget, Item, MAX_LEVELS, Set, Value, check_name};
 
 const CONSTANTS: [(&str, Value); 3] =
@@ -27,7 +27,14 @@ impl Parser<'_> {
 
     pub(super) fn path(&mut self) -> Result<Path> {
         let place = self.place();
-        let mut path = Path { place, attribute: self.name("the name of an attribute")?, steps: Vec::new() };
+        let is_quoted = self.token().kind == Kind::Name;
+        let attribute = self.name("the name of an attribute")?;
+        let spelling = match self.token() {
+            next if next.is(".") => Spelling::Dotted,
+            next if is_quoted && !next.is("[") => Spelling::Quoted,
+            _ => Spelling::Other,
+        };
+        let mut path = Path { place, attribute, steps: Vec::new(), spelling };
         while path.steps.len() < MAX_LEVELS {
             if self.accept(".") {
                 path.steps.push(Step::Name(self.name("the name of an attribute")?));
@@ -64,7 +71,10 @@ impl Parser<'_> {
     fn primary(&mut self) -> Result<Term> {
         let token = self.token();
         if self.accept("(") {
-            let term = self.nested(Self::term)?;
+            let mut term = self.nested(Self::term)?;
+            if let Term::Path(Path { spelling: spelling @ Spelling::Quoted, .. }) = &mut term {
+                *spelling = Spelling::Other;
+            }
             return self.require(")").map(|()| term);
         }
         if self.is_call() {
