@@ -62,7 +62,6 @@ use std::fmt::Display;
 use serde::Serializer;
 use starling_admin::SilentNode;
 
-use crate::output::explain::Explain;
 use crate::output::{Page, Tone};
 
 fn show_silent(nodes: &[SilentNode], page: &mut Page) {

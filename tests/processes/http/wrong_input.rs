@@ -172,7 +172,7 @@ async fn a_foreign_site_cannot_use_a_browser() {
     assert_eq!(post(&[("Host", "any.example")]).await, 204, "no browser");
     let powershell = ("User-Agent", "Mozilla/5.0 (Windows NT 10.0; en-US) WindowsPowerShell/5.1");
     assert_eq!(post(&[powershell, ("Host", "any.example")]).await, 204, "no browser either");
-    let value = http.send("GET", ALICE, &[("Origin", "http://other.example")], "").await;
+    let value = http.send("GET", ALICE, &[("Origin", &own)], "").await;
     assert!(
         value.header("Content-Security-Policy").starts_with("sandbox")
             && !value.headers.contains_key("Access-Control-Allow-Origin")
