@@ -30,7 +30,8 @@ def use(bucket: starling.Bucket) -> str | None:
     bucket.put("k", "v", context=bucket.get("k").context, w="all")
     bucket.put("k", "v", w="most")  # type: ignore[arg-type]
     bucket.put_many([("k", "v"), *(starling.Delete(found.key, found.context) for found in bucket.scan(clocks=True))])
-    bucket.get_many(["k"])[0].text  # type: ignore[union-attr]
+    bucket.get_many(["k"], r="all")[0].text
+    bucket.get_many(["k"], return_errors=True)[0].text  # type: ignore[union-attr]
     return bucket.get("k").text
 
 async def use_async(bucket: starling.AsyncBucket) -> bool:
@@ -38,6 +39,8 @@ async def use_async(bucket: starling.AsyncBucket) -> bool:
     async for page in bucket.watch(start="start"):
         page.events[0].key  # type: ignore[union-attr]
         await bucket.get_many(event.key for event in page.events if event.type == "change")
+    (await bucket.get_many(["k"]))[0].text
+    (await bucket.get_many(["k"], return_errors=True))[0].text  # type: ignore[union-attr]
     return await bucket.delete("k")
 
 async def use_data_types(client: starling.Client, other: starling.AsyncClient) -> int:

@@ -5,7 +5,7 @@ import { primariesOf, secondsOf, valueHeaders } from "./arguments.js";
 import { sendInBatches } from "./batches.js";
 import { isStrictType } from "./bucket-types.js";
 import { Misunderstood } from "./check.js";
-import { InvalidRequest } from "./errors.js";
+import { BulkError, ConditionNotMet, InvalidRequest } from "./errors.js";
 import { isJson } from "./json.js";
 import { fetchedOfJson, jsonOf, keyOf, valueBytes } from "./objects.js";
 import { contextReader, flagOf, sendPage } from "./paging.js";
@@ -72,8 +72,8 @@ export async function* scanPages({ router, type, name, resolve }, options) {
  * @param {Iterable<string | Uint8Array>} keys
  * @param {Options} options
  */
-export function getMany({ router, type, name, resolve, bucket }, keys, options) {
-  const { r, pr: given, sloppy, timeout, ...unknown } = optionsOf(options);
+export async function getMany({ router, type, name, resolve, bucket }, keys, options) {
+  const { r, pr: given, sloppy, timeout, returnErrors, ...unknown } = optionsOf(options);
   refuse(unknown);
   const pr = primariesOf(type, given, sloppy);
   if (typeof keys === "string") throw new TypeError("`keys` is a list of keys, not one key");
@@ -84,7 +84,8 @@ export function getMany({ router, type, name, resolve, bucket }, keys, options) 
     failures: [],
   }));
   const route = { path: "/v1/get-many", listName: "keys", query: { type, bucket: name, r, pr }, timeout };
-  return sendInBatches(router, route, items);
+  const results = await sendInBatches(router, route, items);
+  return returnErrors ? results : checked(results, "reads");
 }
 
 /**
@@ -92,18 +93,19 @@ export function getMany({ router, type, name, resolve, bucket }, keys, options) 
  * @param {Iterable<Options>} writes
  * @param {Options} options
  */
-export function putMany({ router, type, name, bucket }, writes, options) {
-  const { w, pw: given, sloppy, regions, timeout, ...unknown } = optionsOf(options);
+export async function putMany({ router, type, name, bucket }, writes, options) {
+  const { w, pw: given, sloppy, regions, timeout, returnErrors, ...unknown } = optionsOf(options);
   refuse(unknown);
   const pw = primariesOf(type, given, sloppy);
   const shared = { w, pw, regions, timeout };
   const items = Array.from(listOf(writes, "writes"), (write) => itemOf(bucket, write, shared, isStrictType(type)));
   const route = { path: "/v1/put-many", listName: "writes", query: { type, bucket: name, w, pw, regions }, timeout };
-  return sendInBatches(router, route, items);
+  const results = await sendInBatches(router, route, items);
+  return returnErrors ? results : checked(results, "writes");
 }
 
 /**
- * Like `putMany`, but each result counts the siblings that have survived the delete.
+ * Like `putMany` with `returnErrors`, but each result counts the siblings that have survived the delete.
  * @param {Target} target
  * @param {{ key: string | Uint8Array, context: string | undefined }[]} entries
  * @param {Options} options
@@ -152,6 +154,20 @@ async function pageOf(response, cursor, resolve) {
  */
 function refuseOlderNode(node, { status }) {
   if (status === 404) throw new InvalidRequest(`${node} does not offer scans: upgrade it, or use keys and getMany`);
+}
+
+/**
+ * Throws `BulkError` if a key has failed. A failed condition is an answer that the caller has asked for.
+ * @param {object[]} results
+ * @param {string} subject
+ */
+function checked(results, subject) {
+  const errors = results.filter((result) => result instanceof Error && !(result instanceof ConditionNotMet));
+  if (errors.length === 0) return results;
+  const first = /** @type {Error} */ (errors[0]);
+  const summary = `${errors.length} of ${results.length} ${subject} failed. Find them in this error's \`results\``;
+  const detail = `results[${results.indexOf(first)}] is ${first.name}: ${first.message}`;
+  throw new BulkError(`${summary}, or pass returnErrors: true. ${detail}`, results, { cause: first });
 }
 
 /**

@@ -106,3 +106,18 @@ export class IncrementUnknown extends StarlingError {
 export class IncrementNotReplicated extends StarlingError {
   name = "IncrementNotReplicated";
 }
+
+export class BulkError extends StarlingError {
+  name = "BulkError";
+
+  /**
+   * @param {string} message
+   * @param {object[]} results
+   * @param {ErrorOptions} [options]
+   */
+  constructor(message, results, options) {
+    super(message, options);
+    // The results are not enumerable, because a log of the error would show their values.
+    Object.defineProperty(this, "results", { value: results });
+  }
+}

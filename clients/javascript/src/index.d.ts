@@ -182,16 +182,23 @@ export interface Bucket {
    * The watch reconnects by itself. It requests a page only when the caller asks for that page.
    */
   watch(options?: WatchOptions): AsyncGenerator<FeedPage, void>;
-  /** Reads any number of keys. Returns the result or the error of each key, in order. `timeout` is for each batch. */
-  getMany(keys: Iterable<Key>, options?: GetOptions): Promise<(Fetched | StarlingError)[]>;
   /**
-   * Puts and deletes any number of keys. Returns the result or the error of each write, in order.
+   * Reads any number of keys, and returns their results in order. `timeout` is for each batch.
+   *
+   * If keys fail, the call ends with a {@link BulkError} that has all results.
+   */
+  getMany(keys: Iterable<Key>, options?: GetOptions & { returnErrors?: false }): Promise<Fetched[]>;
+  getMany(keys: Iterable<Key>, options: GetOptions & BulkOptions): Promise<(Fetched | StarlingError)[]>;
+  /**
+   * Puts and deletes any number of keys. Returns a result or a {@link ConditionNotMet} for each write, in order.
+   *
+   * After any other error, the call ends with a {@link BulkError} that has all results.
    *
    * The writes are not atomic. Writes of the same key are sent one after another. `timeout` is for each batch.
    */
   putMany(
     writes: Iterable<Put<Value | Json> | Delete>,
-    options?: BulkWriteOptions,
+    options?: BulkWriteOptions & BulkOptions,
   ): Promise<(Written | StarlingError)[]>;
 }
 
@@ -662,6 +669,11 @@ export interface ScanBoundary {
   readonly type: "reset" | "scanned";
 }
 
+export interface BulkOptions {
+  /** Returns the error of each failed key in the place of its result, and throws no {@link BulkError}. */
+  returnErrors?: boolean;
+}
+
 export type BulkWriteOptions = Pick<WriteOptions, "w" | "pw" | "sloppy" | "regions" | "timeout">;
 
 export interface Put<V = Value> extends Omit<PutOptions, keyof BulkWriteOptions> {
@@ -777,8 +789,8 @@ export interface Written {
 }
 
 /**
- * The base of all errors. Nothing was written, unless it is an {@link OutcomeUnknown}, {@link IncrementUnknown} or
- * {@link IncrementNotReplicated}.
+ * The base of all errors. Nothing was written, unless it is an {@link OutcomeUnknown}, {@link IncrementUnknown},
+ * {@link IncrementNotReplicated} or the {@link BulkError} of a `putMany`.
  */
 export class StarlingError extends Error {
   /** The position of a transaction's failed action, from 0. */
@@ -850,3 +862,13 @@ export class RegionsNotMet extends OutcomeUnknown {}
 export class IncrementUnknown extends StarlingError {}
 /** An increment has counted in its own region, but too few other regions have confirmed it. Do not repeat it. */
 export class IncrementNotReplicated extends StarlingError {}
+/**
+ * Some keys of a `getMany` or a `putMany` have failed. The others may have succeeded, so retry only the failed.
+ *
+ * This is not an {@link Unavailable}, so that code which repeats those calls does not repeat the successful writes.
+ */
+export class BulkError<T = Fetched | Written> extends StarlingError {
+  constructor(message: string, results: (T | StarlingError)[]);
+  /** The result or the error of each key, in order. */
+  readonly results: (T | StarlingError)[];
+}

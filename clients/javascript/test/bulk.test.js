@@ -3,10 +3,11 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";
-import { promisify } from "node:util";
+import { inspect, promisify } from "node:util";
 import zlib from "node:zlib";
 
-import { Client } from "../src/index.js";
+import { BulkError, Client } from "../src/index.js";
+import { serve } from "./servers.js";
 
 assert.ok(process.env.TEST_CLUSTER_URLS, "there is no cluster: run `pytest tests/interop/test_javascript.py`");
 const urls = process.env.TEST_CLUSTER_URLS.split(",");
@@ -36,7 +37,7 @@ for (const [name, ownFetch] of [["current", undefined], ["older", asOlderNode]])
       { key: "old", delete: true, context },
       { key: "twice", value: "c", ifAbsent: true },
       { key: "", value: "v" },
-    ]);
+    ], { returnErrors: true });
     assert.deepEqual(outcomes(results), [...Array(5).fill("ok"), "ConditionNotMet", "InvalidRequest"]);
     assert.ok(results[0].context && results[0].expiresAt > new Date());
 
@@ -49,6 +50,30 @@ for (const [name, ownFetch] of [["current", undefined], ["older", asOlderNode]])
   });
 }
 
+test("bulk calls throw while the cluster is down", async (t) => {
+  const { url } = await serve(t, (_, answer) => answer.writeHead(503, { "x-starling-error": "unavailable" }).end());
+  const bucket = new Client(url, { timeout: 300 }).bucket("b");
+  await assert.rejects(bucket.putMany(puts(["a", "b"])), { name: "BulkError", message: /^2 of 2 writes failed/ });
+  await assert.rejects(bucket.getMany(["a"]), { name: "BulkError", message: /^1 of 1 reads failed/ });
+});
+
+test("a bulk call throws after its last batch, with all results", async () => {
+  const bucket = bucketOf("thrown");
+  const conditional = { key: "a", value: "v", ifAbsent: true };
+  const writes = [{ key: "a", value: "v", metadata: { pin: "secret" } }, ...puts([""]), conditional, ...puts(["b"])];
+  const ofWrites = await bucket.putMany(writes).catch((error) => error);
+  assert.ok(ofWrites instanceof BulkError);
+  assert.match(ofWrites.message, /^1 of 4 writes failed.*results\[1\] is InvalidRequest/);
+  assert.deepEqual(outcomes(ofWrites.results), ["ok", "InvalidRequest", "ConditionNotMet", "ok"]);
+  assert.equal(ofWrites.cause, ofWrites.results[1]);
+  assert.deepEqual(outcomes(await bucket.putMany([conditional])), ["ConditionNotMet"]);
+
+  const ofReads = await bucket.getMany(["a", "", "b"]).catch((error) => error);
+  assert.deepEqual(outcomes(ofReads.results), ["ok", "InvalidRequest", "ok"]);
+  assert.doesNotMatch(inspect(ofReads, { depth: null }), /secret/);
+  assert.deepEqual(outcomes(await bucket.getMany(["a", ""], { returnErrors: true })), ["ok", "InvalidRequest"]);
+});
+
 test("only the keys that may be retried are sent again, and unanswered gets are asked again", async () => {
   const [sent, errors] = [[], { full: "overloaded", refused: "invalid", unknown: "outcome_unknown" }];
   const bucket = bucketOf("retries", async (url, init) => {
@@ -59,7 +84,7 @@ test("only the keys that may be retried are sent again, and unanswered gets are 
     delete errors.full;
     return Response.json({ results });
   });
-  const results = await bucket.putMany(puts(["fine", ...Object.keys(errors)]));
+  const results = await bucket.putMany(puts(["fine", ...Object.keys(errors)]), { returnErrors: true });
   assert.deepEqual(outcomes(results), ["ok", "ok", "InvalidRequest", "OutcomeUnknown"]);
   assert.deepEqual(sent.slice(0, 3), ["fine,full,refused,unknown", "full,unknown", "unknown"]);
   await bucketOf("retries").put("unknown", "unknown", { idempotencyKey: results[3].idempotencyKey });

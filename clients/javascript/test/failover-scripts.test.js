@@ -99,7 +99,8 @@ function clientOf(script, { fetch }) {
 const REQUESTS = {
   get: (client, timeout) => client.bucket("b").get("k", { r: "all", timeout }),
   put: (client, timeout) => client.bucket("b").put("k", "secret", { w: "all", timeout }),
-  bulk_put: async (client, timeout) => (await client.bucket("b").putMany([{ key: "k", value: "v" }], { timeout }))[0],
+  bulk_put: async (client, timeout) =>
+    (await client.bucket("b").putMany([{ key: "k", value: "v" }], { timeout, returnErrors: true }))[0],
   strict_put: (client, timeout) => client.strict("b").put("k", "secret", { timeout }),
   increment: (client, timeout) => client.counters("b").add("k", 1, { timeout }),
 };

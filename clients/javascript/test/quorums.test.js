@@ -151,7 +151,7 @@ test("a bulk retry is marked only if one of its writes may have been applied", a
     results("too_few_primaries", null),
   );
   const writes = Array.from("abcd", (key) => ({ key, value: "v" }));
-  const [, refused, , concurrent] = await client.bucket("b").putMany(writes);
+  const [, refused, , concurrent] = await client.bucket("b").putMany(writes, { returnErrors: true });
   assert.deepEqual(requests.map(({ headers }) => headers.get("x-starling-first-attempt")), ["true", "true", "false"]);
   assert.deepEqual([refused.constructor, concurrent.constructor], [TooFewPrimaries, ConcurrentWrite]);
   assert.match(refused.message, /sloppy: true.*n2 is down/s);
@@ -160,7 +160,7 @@ test("a bulk retry is marked only if one of its writes may have been applied", a
 const PUTS = {
   single: (bucket, options) => bucket.put("k", "old", options),
   async bulk(bucket, options) {
-    const [result] = await bucket.putMany([{ key: "k", value: "old", ...options }]);
+    const [result] = await bucket.putMany([{ key: "k", value: "old", ...options }], { returnErrors: true });
     if (result instanceof Error) throw result;
   },
 };

@@ -82,7 +82,7 @@ describe("regions", { concurrency: true, timeout: 90_000 }, () => {
   for (const [mode, name] of Object.entries({ bucket_filling: "InvalidRequest", silent: "OutcomeUnknown" })) {
     it(`bad credentials of the second region are reported: ${mode}`, async () => {
       const carts = () => regions(mode, "serves", { token: () => "" }).carts;
-      const many = carts().putMany([{ key: "k", value: "v" }]);
+      const many = carts().putMany([{ key: "k", value: "v" }], { returnErrors: true });
       await assert.rejects(carts().put("k", "v"), { name, message: /token/ });
       assert.match(String((await many)[0]), new RegExp(`^${name}.*token`, "s"));
     });
@@ -92,7 +92,8 @@ describe("regions", { concurrency: true, timeout: 90_000 }, () => {
     const { eu, us, client, carts } = regions("regions_not_met");
     await assert.rejects(carts.put("k", "v", { regions: 2 }), RegionsNotMet);
     await assert.rejects(client.sets("carts").add("k", "v", { regions: 2 }), RegionsNotMet);
-    assert.ok((await carts.putMany([{ key: "k", value: "v" }], { regions: 2 }))[0] instanceof RegionsNotMet);
+    const [result] = await carts.putMany([{ key: "k", value: "v" }], { regions: 2, returnErrors: true });
+    assert.ok(result instanceof RegionsNotMet);
     await assert.rejects(client.counters("carts").add("k", 1, { regions: 2 }), IncrementNotReplicated);
     assert.deepEqual([eu.writes.map((query) => query.get("regions")), us.requests], [["2", "2", "2", "2"], 0]);
   });

@@ -29,7 +29,8 @@ export async function use(): Promise<Key[]> {
   for await (const { key, context } of bucket.scan({ clocks: true, partitions: [0, 7] })) {
     await bucket.putMany([{ key, context, delete: true }, { key: "new", value: "v", ttl: "never" }], { w: "all" });
   }
-  for (const result of await bucket.getMany(keys)) {
+  for (const { text } of await bucket.getMany(keys)) keys.push(text ?? "");
+  for (const result of await bucket.getMany(keys, { returnErrors: true })) {
     // @ts-expect-error The result may be an error.
     result.text;
     if (!(result instanceof Error)) keys.push(result.text ?? "");

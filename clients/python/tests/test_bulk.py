@@ -5,6 +5,8 @@ import base64
 import gzip
 import inspect
 import json
+import pickle
+import socket
 import threading
 from urllib.parse import urlsplit
 
@@ -15,9 +17,11 @@ from starling import (
     AsyncBucket,
     AsyncClient,
     Bucket,
+    BulkError,
     Client,
     ConditionNotMet,
     Delete,
+    Fetched,
     InvalidRequest,
     OutcomeUnknown,
     Put,
@@ -62,13 +66,14 @@ def test_each_key_gets_what_a_single_request_would_get(proxy, bucket, is_older):
             Delete("old", old.context),
             Put("twice", "c", if_absent=True),
             ("", "v"),
-        ]
+        ],
+        return_errors=True,
     )
     assert types_of(results) == [Written] * 5 + [ConditionNotMet, InvalidRequest]
     assert results[0].context and results[0].expires_at and results[3].sibling_count == 2
 
     keys = [ALL_BYTES, "packed", "twice", "old", "absent", "packed"]
-    *fetched, invalid = bucket.get_many([*keys, ""])
+    *fetched, invalid = bucket.get_many([*keys, ""], return_errors=True)
     assert fetched == [bucket.get(key) for key in keys] and type(invalid) is InvalidRequest
     assert [len(result.siblings) for result in fetched] == [1, 1, 2, 0, 0, 1]
     assert (fetched[0].value, fetched[0].siblings[0].metadata, fetched[1].text) == (
@@ -77,6 +82,39 @@ def test_each_key_gets_what_a_single_request_would_get(proxy, bucket, is_older):
         "plain",
     )
     assert ("DELETE" in proxy.methods) == is_older
+
+
+def test_bulk_calls_raise_while_the_cluster_is_down():
+    async def use_async(url):
+        async with AsyncClient(url, timeout=0.2) as client:
+            with pytest.raises(BulkError, match="1 of 1 writes failed"):
+                await client.bucket("b").put_many([("a", "v")])
+            with pytest.raises(BulkError, match="1 of 1 reads failed"):
+                await client.bucket("b").get_many(["a"])
+
+    # A socket that is bound and does not listen refuses each connection.
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"127.0.0.1:{closed.getsockname()[1]}"
+        with Client(url, timeout=0.2) as client, pytest.raises(BulkError, match="2 of 2 writes failed") as raised:
+            client.bucket("b").put_many([("a", "v"), ("b", "v")])
+        assert types_of(raised.value.results) == [Unavailable] * 2
+        asyncio.run(use_async(url))
+
+
+def test_a_bulk_call_raises_after_its_last_batch_with_all_results(bucket):
+    writes = [("a", "secret"), ("", "v"), Put("a", "v", if_absent=True), ("b", "v")]
+    with pytest.raises(BulkError, match=r"1 of 4 writes failed.*results\[1\] is InvalidRequest") as raised:
+        bucket.put_many(writes)
+    assert types_of(raised.value.results) == [Written, InvalidRequest, ConditionNotMet, Written]
+    assert raised.value.__cause__ is raised.value.results[1]
+    assert types_of(bucket.put_many(writes[2:3])) == [ConditionNotMet]
+
+    with pytest.raises(BulkError, match="1 of 3 reads failed") as raised:
+        bucket.get_many(["a", "", "b"])
+    copy = pickle.loads(pickle.dumps(raised.value))
+    assert (str(copy), types_of(copy.results)) == (str(raised.value), [Fetched, InvalidRequest, Fetched])
+    assert "secret" not in repr(raised.value)
 
 
 def test_batches_end_at_their_limits_and_unanswered_gets_are_asked_again(proxy, bucket):
@@ -100,7 +138,7 @@ def test_only_the_keys_that_may_be_retried_are_sent_again(proxy, bucket):
         del answer.headers["x-starling-check"]
 
     proxy.change_request, proxy.change_answer = lambda request: sent.append(keys_of(request)), fail_some
-    results = bucket.put_many((key, "v") for key in ["fine", *errors])
+    results = bucket.put_many([(key, "v") for key in ["fine", *errors]], return_errors=True)
     assert types_of(results) == [Written, Written, InvalidRequest, OutcomeUnknown]
     assert sent[:3] == [["fine", "full", "refused", "unknown"], ["full", "unknown"], ["unknown"]]
 
@@ -111,7 +149,8 @@ def test_only_the_keys_that_may_be_retried_are_sent_again(proxy, bucket):
 
 def test_an_altered_answer_leaves_each_write_unknown_and_ends_the_call(proxy, bucket):
     proxy.change_answer = lambda answer: setattr(answer, "body", answer.body.replace(b"null", b'"AA"'))
-    assert types_of(bucket.put_many([("a", "v"), ("b", "v"), ("a", "w")])) == [OutcomeUnknown] * 2 + [Unavailable]
+    results = bucket.put_many([("a", "v"), ("b", "v"), ("a", "w")], return_errors=True)
+    assert types_of(results) == [OutcomeUnknown] * 2 + [Unavailable]
     assert proxy.methods == ["POST"]
 
 

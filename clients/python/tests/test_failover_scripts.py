@@ -109,7 +109,7 @@ def request_of(client, step):
     return {
         "get": lambda: client.bucket("b").get("k", r="all", timeout=timeout),
         "put": lambda: client.bucket("b").put("k", "secret", w="all", timeout=timeout),
-        "bulk_put": lambda: client.bucket("b").put_many([("k", "secret")], timeout=timeout)[0],
+        "bulk_put": lambda: client.bucket("b").put_many([("k", "secret")], timeout=timeout, return_errors=True)[0],
         "strict_put": lambda: client.strict("b").put("k", "secret", timeout=timeout),
         "increment": lambda: client.counters("b").add("k", timeout=timeout),
     }[step["send"]]

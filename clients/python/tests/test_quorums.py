@@ -195,7 +195,7 @@ def test_a_bulk_retry_is_marked_only_if_one_of_its_writes_may_have_been_applied(
         results("too_few_primaries", "outcome_unknown"),
         results("too_few_primaries", None),
     )
-    _, refused, _, concurrent = client.bucket("b").put_many((key, "v") for key in "abcd")
+    _, refused, _, concurrent = client.bucket("b").put_many([(key, "v") for key in "abcd"], return_errors=True)
     assert [request.headers["x-starling-first-attempt"] for request in requests] == ["true", "true", "false"]
     assert (type(refused), type(concurrent)) == (TooFewPrimaries, ConcurrentWrite)
     assert re.search(r"(?s)sloppy=True.*n2 is down", str(refused))
@@ -206,7 +206,7 @@ def put_one(bucket, **options):
 
 
 def put_in_bulk(bucket, **options):
-    (result,) = bucket.put_many([Put("k", "old", **options)])
+    (result,) = bucket.put_many([Put("k", "old", **options)], return_errors=True)
     if isinstance(result, Exception):
         raise result
 

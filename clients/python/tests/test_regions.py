@@ -111,7 +111,7 @@ def test_bad_credentials_of_the_second_region_are_reported(regions, mode, expect
     with eu.client(failover=[other], failover_buckets="*") as client, pytest.raises(expected, match="a token is"):
         client.bucket("carts").put("k", "v")
     with eu.client(failover=[other], failover_buckets="*") as client:
-        (error,) = client.bucket("carts").put_many([("k", "v")])
+        (error,) = client.bucket("carts").put_many([("k", "v")], return_errors=True)
     assert isinstance(error, expected)
     assert "a token is" in str(error)
 
@@ -132,7 +132,7 @@ def test_a_write_that_too_few_regions_confirm_is_not_retried(regions):
     for write in [carts.put, client.sets("carts").add]:
         with pytest.raises(RegionsNotMet):
             write("k", "v", regions=2)
-    (error,) = carts.put_many([("k", "v")], regions=2)
+    (error,) = carts.put_many([("k", "v")], regions=2, return_errors=True)
     assert isinstance(error, RegionsNotMet)
     assert error.idempotency_key
     with pytest.raises(IncrementNotReplicated, match="has counted"):

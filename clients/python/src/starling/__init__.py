@@ -13,6 +13,7 @@ from starling._buckets import AsyncBucket, AsyncStrictBucket, Bucket, StrictBuck
 from starling._bulk import Delete, Put
 from starling._client import AsyncClient, Client
 from starling._errors import (
+    BulkError,
     ConcurrentWrite,
     ConditionNotMet,
     CursorExpired,
@@ -85,6 +86,7 @@ __all__ = [
     "AsyncTransaction",
     "Bucket",
     "BucketNames",
+    "BulkError",
     "Change",
     "Client",
     "ConcurrentWrite",

@@ -4,11 +4,13 @@ import asyncio
 import functools
 import inspect
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator, Iterator
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, get_args
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast, get_args
 
-from starling._bulk import get_many, put_many
+from starling._bulk import GetMany, get_many, put_many
+from starling._errors import StarlingError
 from starling._indexes import create_index, drop_index, indexes
 from starling._listing import AsyncListing, Completeness, Listing
+from starling._objects import Fetched
 from starling._operations import Key, Operations
 from starling._paging import Contents
 from starling._parts import KeyPrefix, Parts
@@ -24,6 +26,7 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 T = TypeVar("T")
+Awaited = Coroutine[Any, Any, T]
 
 
 class Handle:
@@ -75,7 +78,7 @@ class Bucket(Handle):
     update = blocking(Operations.update)
     update_json = blocking(Operations.update_json)
     delete = blocking(Operations.delete)
-    get_many = blocking(get_many)
+    get_many = cast(GetMany[list[Fetched], list[Fetched | StarlingError]], blocking(get_many))
     put_many = blocking(put_many)
     ensure_overwriting = blocking(Operations.ensure_overwriting)
     create_index = blocking(create_index)
@@ -219,7 +222,7 @@ class AsyncBucket(AsyncHandle):
     update = awaitable(Operations.update)
     update_json = awaitable(Operations.update_json)
     delete = awaitable(Operations.delete)
-    get_many = awaitable(get_many)
+    get_many = cast(GetMany[Awaited[list[Fetched]], Awaited[list[Fetched | StarlingError]]], awaitable(get_many))
     put_many = awaitable(put_many)
     ensure_overwriting = awaitable(Operations.ensure_overwriting)
     create_index = awaitable(create_index)

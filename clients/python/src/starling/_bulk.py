@@ -10,9 +10,9 @@ import json
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass, field, replace
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Literal, Protocol, TypeVar, overload
 
-from starling._errors import InvalidRequest, OutcomeUnknown, StarlingError, Unavailable
+from starling._errors import BulkError, ConditionNotMet, InvalidRequest, OutcomeUnknown, StarlingError, Unavailable
 from starling._integrity import Unexpected
 from starling._objects import Fetched, Value, Written, bytes_of, json_siblings_of, key_bytes, moment_of
 from starling._operations import (
@@ -35,6 +35,8 @@ MAX_BYTES = 1_000_000
 DELETED = Written(None, 0, None)
 
 T = TypeVar("T")
+Reads = TypeVar("Reads", covariant=True)
+ReadsOrErrors = TypeVar("ReadsOrErrors", covariant=True)
 
 
 @dataclass(frozen=True)
@@ -66,6 +68,34 @@ class Delete:
     idempotency_key: str | None = None
 
 
+class GetMany(Protocol[Reads, ReadsOrErrors]):
+    """The type of the method `get_many`. Its results include errors only with `return_errors`."""
+
+    @overload
+    def __call__(
+        self,
+        keys: Iterable[Key],
+        *,
+        r: Quorum | None = None,
+        pr: Quorum | None = None,
+        sloppy: bool = False,
+        timeout: float | None = None,
+        return_errors: Literal[False] = False,
+    ) -> Reads: ...
+
+    @overload
+    def __call__(
+        self,
+        keys: Iterable[Key],
+        *,
+        r: Quorum | None = None,
+        pr: Quorum | None = None,
+        sloppy: bool = False,
+        timeout: float | None = None,
+        return_errors: bool,
+    ) -> ReadsOrErrors: ...
+
+
 def get_many(
     operations: Operations,
     keys: Iterable[Key],
@@ -74,8 +104,12 @@ def get_many(
     pr: Quorum | None = None,
     sloppy: bool = False,
     timeout: float | None = None,
+    return_errors: bool = False,
 ) -> Steps[list[Fetched | StarlingError]]:
-    """Reads any number of keys. Returns the result or the error of each key, in order. `timeout` is for each batch."""
+    """Reads any number of keys, and returns their results in order. `timeout` is for each batch.
+
+    If keys fail, the call ends with a `BulkError` that has all results. With `return_errors`, it returns those results.
+    """
     if isinstance(keys, str | bytes):
         raise TypeError("`keys` is a list of keys, not one key")
     pr = operations.primaries(pr, sloppy)
@@ -87,7 +121,8 @@ def get_many(
         return operations.get(item.key, r=r, pr=pr, timeout=timeout)
 
     items = [_Item(key, json_of(blob_of(key)), parse, get) for key in map(key_bytes, keys)]
-    return (yield from _run(operations, "/v1/get-many", "keys", {"r": r, "pr": pr}, items, timeout))
+    results = yield from _run(operations, "/v1/get-many", "keys", {"r": r, "pr": pr}, items, timeout)
+    return results if return_errors else _checked(results, "reads")
 
 
 def put_many(
@@ -99,23 +134,27 @@ def put_many(
     sloppy: bool = False,
     regions: int | None = None,
     timeout: float | None = None,
+    return_errors: bool = False,
 ) -> Steps[list[Written | StarlingError]]:
-    """Puts and deletes any number of keys. Returns the result or the error of each write, in order.
+    """Puts and deletes any number of keys. Returns a `Written` or a `ConditionNotMet` for each write, in order.
+
+    After any other error, the call ends with a `BulkError` that has all results. With `return_errors`, it returns
+    those results.
 
     The writes are not atomic. Writes of the same key are sent one after another. `timeout` is for each batch.
     """
     pw = operations.primaries(pw, sloppy)
     shared = {"w": w, "pw": pw, "regions": regions, "timeout": timeout}
     items = [_item_of(operations, _write_of(write), shared) for write in writes]
-    return (
-        yield from _run(operations, "/v1/put-many", "writes", {"w": w, "pw": pw, "regions": regions}, items, timeout)
-    )
+    query = {"w": w, "pw": pw, "regions": regions}
+    results = yield from _run(operations, "/v1/put-many", "writes", query, items, timeout)
+    return results if return_errors else _checked(results, "writes")
 
 
 def delete_many(
     operations: Operations, deletes: Iterable[Delete], w: Quorum | None, pw: Quorum | None, timeout: float | None
 ) -> Steps[list[Written | StarlingError]]:
-    """Like `put_many`, but each result counts the siblings that have survived the delete."""
+    """Like `put_many` with `return_errors`, but each result counts the siblings that have survived the delete."""
 
     def parse(result: Any) -> Written:
         return Written(None, result["sibling_count"] or 0, None)
@@ -235,6 +274,19 @@ def _run(
         queue.extendleft(item for item in reversed(taken) if item.result is None)
     unsent = Unavailable("not sent, because no node served an earlier key of this call. Nothing was done: try again.")
     return [unsent if item.result is None else item.result for item in items]
+
+
+def _checked(results: list[T | StarlingError], subject: str) -> list[T | StarlingError]:
+    """Raises `BulkError` if a key has failed. A failed condition is an answer that the caller has asked for."""
+    errors = [
+        result for result in results if isinstance(result, StarlingError) and not isinstance(result, ConditionNotMet)
+    ]
+    if not errors:
+        return results
+    first = errors[0]
+    summary = f"{len(errors)} of {len(results)} {subject} failed. Find them in this error's `results`"
+    detail = f"results[{results.index(first)}] is {type(first).__name__}: {first}"
+    raise BulkError(f"{summary}, or pass return_errors=True. {detail}", results) from first
 
 
 def _take_batch(queue: deque[_Item[T]]) -> list[_Item[T]]:

@@ -1,10 +1,13 @@
 """The errors differ in what the caller can do next. No message contains a value or a secret."""
 
+from typing import Any
+
 
 class StarlingError(Exception):
     """The base of all errors.
 
-    Nothing was written, unless it is an `OutcomeUnknown`, an `IncrementUnknown` or an `IncrementNotReplicated`.
+    Nothing was written, unless it is an `OutcomeUnknown`, an `IncrementUnknown`, an `IncrementNotReplicated` or the
+    `BulkError` of a `put_many`.
     """
 
     action: int | None = None
@@ -125,3 +128,19 @@ class IncrementUnknown(StarlingError):
 
     This is not an `OutcomeUnknown`, so that code which repeats those writes does not repeat an increment.
     """
+
+
+class BulkError(StarlingError):
+    """Some keys of a `get_many` or a `put_many` have failed. The others may have succeeded, so retry only the failed.
+
+    This is not an `Unavailable`, so that code which repeats those calls does not repeat the successful writes.
+    """
+
+    def __init__(self, message: str, results: list[Any]) -> None:
+        # Keep the results out of `args`, because `repr` would show their values.
+        super().__init__(message)
+        self.results = results
+        """The result or the error of each key, in order."""
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (str(self), self.results), vars(self)
