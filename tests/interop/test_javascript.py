@@ -82,6 +82,12 @@ def test_the_client_stores_json_and_its_entries_have_contexts_and_parts():
         run("node", "--test", "--test-reporter=spec", "test/json.test.js", "test/entries.test.js", env=env)
 
 
+def test_an_update_keeps_what_the_caller_did_not_change():
+    with Cluster(1) as cluster:
+        env = cluster.env | {"TEST_CLUSTER_URLS": cluster.urls[0]}
+        run("node", "--test", "--test-reporter=spec", "test/updates.test.js", env=env)
+
+
 def test_the_client_has_counters_sets_maps_and_overwriting_buckets():
     with Cluster(3) as cluster:
         env = cluster.env | {"TEST_CLUSTER_URLS": ",".join(cluster.urls)}

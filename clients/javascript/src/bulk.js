@@ -197,7 +197,8 @@ function itemOf(bucket, write, shared, isStrict) {
   const { value, ifAbsent, ttl, contentType, contentEncoding, metadata, ...unknown } = rest;
   refuse(unknown);
   if (ifAbsent && ifUnchanged) throw new InvalidRequest("a put takes ifAbsent or ifUnchanged, not both");
-  const stored = valueFields(value, { ttl, contentType, contentEncoding, metadata });
+  const headers = valueHeaders(value, { contentType, contentEncoding, metadata });
+  const stored = valueFields({ body: valueBytes(value), headers }, ttl);
   const json = JSON.stringify({ ...fields, condition: ifAbsent ? "absent" : condition, ...stored });
   // Keep the bytes for a single put, because the caller may have changed its object by then.
   const kept = isJson(value) ? Buffer.from(stored.value.base64, "base64") : value;
@@ -215,16 +216,12 @@ function writtenOf(result) {
 }
 
 /**
- * @param {unknown} value
- * @param {Options} options
+ * @param {{ body: Uint8Array, headers: Record<string, string | undefined> }} stored
+ * @param {number | string | undefined} ttl
  */
-export function valueFields(value, { ttl, contentType, contentEncoding, metadata }) {
-  const headers = Object.entries(valueHeaders(value, { contentType, contentEncoding, metadata }));
-  return {
-    value: blobOf(valueBytes(value)),
-    ttl: secondsOf(ttl)?.toString(),
-    metadata: Object.fromEntries(headers.map(([header, text]) => [header.replace(/^x-riak-/, ""), text])),
-  };
+export function valueFields({ body, headers }, ttl) {
+  const fields = Object.entries(headers).map(([header, text]) => [header.replace(/^x-riak-/, ""), text]);
+  return { value: blobOf(body), ttl: secondsOf(ttl)?.toString(), metadata: Object.fromEntries(fields) };
 }
 
 /** @param {Uint8Array} bytes */

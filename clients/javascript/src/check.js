@@ -8,7 +8,7 @@ export const CHECK = "x-starling-check";
 const BODY_CRC = "x-starling-body-crc32";
 /** The headers that change the meaning of a request. */
 const CHECKED_HEADER =
-  /^(x-riak-.*|x-starling-first-attempt|idempotency-key|if-match|if-none-match|content-type|content-encoding)$/;
+  /^(x-riak-.*|x-starling-first-attempt|idempotency-key|if-match|if-none-match|content-type|content-encoding|link)$/;
 const CRC_TABLE = Int32Array.from({ length: 256 }, (_, crc) => {
   for (let bit = 0; bit < 8; bit++) crc = crc & 1 ? 0xedb88320 ^ (crc >>> 1) : crc >>> 1;
   return crc;

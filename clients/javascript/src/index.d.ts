@@ -68,6 +68,7 @@ export class Client {
    *
    * Otherwise it begins again, so `decide` may be called several times. Returns the result of the last call. `timeout`
    * is for all rounds together. Shortly before that deadline, a conflict throws {@link ConditionNotMet}.
+   * A put of one of the `keys` keeps the key's expiry and all fields that are not given, as {@link Bucket.update} does.
    */
   transactWith<T>(
     keys: Iterable<readonly [StrictBucket, Key]>,
@@ -154,8 +155,8 @@ export interface Bucket {
    * Reads the key, resolves its siblings, and writes `change(value)` if the key is still unchanged.
    *
    * It begins again if another writer was faster, so `change` may be called several times. The expiry, the content
-   * type and the metadata are kept unless they are given. The new value is stored without compression.
-   * An object or an array is stored as JSON, and keeps only a content type of JSON.
+   * type and the metadata are kept unless they are given, and so are Riak's links and index entries. The new value is
+   * stored without compression. An object or an array is stored as JSON, and keeps only a content type of JSON.
    * After {@link ConcurrentWrite}, the new value is stored beside that of another writer.
    */
   update(

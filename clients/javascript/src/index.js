@@ -26,6 +26,7 @@ import { Security } from "./security.js";
 import { add } from "./strict.js";
 import { Transaction, snapshot, strictTargets, transactWith } from "./transactions.js";
 import { Counters, Maps, Sets } from "./typed-buckets.js";
+import { updated } from "./updates.js";
 import { watch } from "./watch.js";
 
 export { newIdempotencyKey } from "./arguments.js";
@@ -167,18 +168,14 @@ class Bucket {
       if (read.siblings.some((sibling) => sibling.contentEncoding)) {
         throw new InvalidRequest("the client cannot decompress this value: use get and put instead of update");
       }
-      const value = await change(read.value);
-      const oldestFirst = read.siblings.toSorted((a, b) => a.lastModified - b.lastModified);
-      const keptMetadata = Object.fromEntries(oldestFirst.flatMap((sibling) => Object.entries(sibling.metadata)));
-      const oldType = oldestFirst.at(-1)?.contentType;
-      const keptType = !isJson(value) || /^[^;]*[/+]json(;|$)/.test(oldType) ? oldType : undefined;
+      const stored = updated(read, await change(read.value), { contentType, metadata });
       const headers = {
         ...writeHeaders({ context: read.context, ifUnchanged: true }, this.#isStrict),
-        ...valueHeaders(value, { contentType: contentType ?? keptType, metadata: metadata ?? keptMetadata }),
+        ...stored.headers,
         // Otherwise a value that expires meanwhile would be written again, without its expiry.
         "if-match": read.siblings.length > 0 ? "*" : undefined,
       };
-      const request = this.#request("PUT", key, query, headers, valueBytes(value));
+      const request = this.#request("PUT", key, query, headers, stored.body);
       try {
         return await this.#router.send(request, deadline, writtenOf);
       } catch (error) {

@@ -19,9 +19,12 @@ export function isJson(value) {
   return typeof value === "object" && value !== null && !(value instanceof Uint8Array);
 }
 
-/** @param {unknown} value */
-export function encodeJson(value) {
-  const text = textOf(value, 0);
+/**
+ * @param {unknown} value
+ * @param {Uint8Array} [old] The replaced value. A number that is unchanged and in the same place keeps its digits.
+ */
+export function encodeJson(value, old) {
+  const text = textOf(value, 0, old && digitsOf(old));
   if (!/^[[{]/.test(text)) throw new TypeError(`a JSON value is a plain object or an array, not ${describe(value)}`);
   return new TextEncoder().encode(text);
 }
@@ -36,11 +39,8 @@ export function decodeJson(bytes) {
     const text = UTF8.decode(bytes);
     const parsed = JSON.parse(text);
     if (!hasLargeNumber(parsed)) return parsed;
-    // Parse again, with the position of each number in its place, because `JSON.parse` has rounded the digits.
-    /** @type {string[]} */
-    const numbers = [];
-    const marked = text.replace(STRING_OR_NUMBER, (token) => (token[0] === '"' ? token : `${numbers.push(token) - 1}`));
-    return JSON.parse(marked, (_, value) => (typeof value === "number" ? exactNumber(numbers[value]) : value));
+    // Parse again, because `JSON.parse` has rounded the digits.
+    return parseWith(text, exactNumber);
   } catch {
     // Omit the cause, because it may quote the value.
     throw new NotJson("the value is not JSON, or has a number beyond 1e308: read it with `text` or `value`");
@@ -59,25 +59,65 @@ export function describe(value) {
 }
 
 /**
+ * Parses JSON, and converts each number from its digits.
+ * @param {string} text
+ * @param {(digits: string) => unknown} convert
+ */
+function parseWith(text, convert) {
+  /** @type {string[]} */
+  const numbers = [];
+  const marked = text.replace(STRING_OR_NUMBER, (token) => (token[0] === '"' ? token : `${numbers.push(token) - 1}`));
+  return JSON.parse(marked, (_, value) => (typeof value === "number" ? convert(numbers[value]) : value));
+}
+
+/** A number as it is stored. */
+class Digits {
+  /** @param {string} text */
+  constructor(text) {
+    this.text = text;
+  }
+}
+
+/**
+ * Parses JSON with `Digits` for numbers. Undefined if the value is not JSON, or has no fraction and no exponent.
+ * @param {Uint8Array} bytes
+ */
+function digitsOf(bytes) {
+  try {
+    const text = UTF8.decode(bytes);
+    if (!/\d[.e]/i.test(text)) return undefined;
+    // `parseWith` alone would accept a malformed number, such as `01.`.
+    JSON.parse(text);
+    return parseWith(text, (digits) => new Digits(digits));
+  } catch {
+    return undefined;
+  }
+}
+
+/**
  * @param {any} given
  * @param {number} depth
+ * @param {any} old What the result of `digitsOf` has in this place.
  * @returns {string}
  */
-function textOf(given, depth) {
+function textOf(given, depth, old) {
   if (given instanceof Date && Number.isNaN(given.getTime())) {
     throw new InvalidRequest("a Date in a JSON value is invalid");
   }
   // The `toJSON` of a Buffer makes an object that nobody reads back as bytes.
   const value = isJson(given) && typeof given.toJSON === "function" ? given.toJSON() : given;
   if (typeof value === "string") return quote(value);
-  if (typeof value === "number") return numberText(value);
+  if (typeof value === "number") {
+    const text = numberText(value);
+    return old instanceof Digits && Number(old.text) === value ? old.text : text;
+  }
   if (value === null || typeof value === "boolean" || typeof value === "bigint") return String(value);
   if (depth >= MAX_DEPTH) throw new InvalidRequest(`a JSON value contains itself, or has over ${MAX_DEPTH} levels`);
-  if (Array.isArray(value)) return `[${Array.from(value, (item) => textOf(item, depth + 1))}]`;
+  if (Array.isArray(value)) return `[${Array.from(value, (item, at) => textOf(item, depth + 1, old?.[at]))}]`;
   if (!isPlainObject(value)) throw new TypeError(`a JSON value cannot contain ${describe(value)}`);
   // A property that is left out reads back as undefined.
   const members = Object.entries(value).filter(([, item]) => item !== undefined);
-  return `{${members.map(([name, item]) => `${quote(name)}:${textOf(item, depth + 1)}`)}}`;
+  return `{${members.map(([name, item]) => `${quote(name)}:${textOf(item, depth + 1, old?.[name])}`)}}`;
 }
 
 /**

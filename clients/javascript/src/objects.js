@@ -12,8 +12,15 @@ export const BAD_ENCODING = "the value does not match its Content-Encoding: chec
 
 const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
+/** A read puts this link to the bucket before the stored links. */
+const LINK_TO_BUCKET = /^<[^>]*>; rel="up"(, |$)/;
+
 class Sibling {
   #json;
+  #riakHeaders;
+
+  /** @type {(sibling: any) => [string, string][]} The links and the index entries, which an update writes back. */
+  static riakHeadersOf = (sibling) => sibling.#riakHeaders;
 
   constructor(headers, { value, contentEncoding }) {
     const fields = Object.entries(headers).filter(([name]) => name.startsWith(METADATA_PREFIX));
@@ -23,6 +30,9 @@ class Sibling {
     this.metadata = Object.fromEntries(fields.map(([name, text]) => [name.slice(METADATA_PREFIX.length), text]));
     this.lastModified = new Date(headers["last-modified"]);
     this.expiresAt = expiryOf(headers);
+    this.#riakHeaders = Object.entries(headers).filter(([name]) => name.startsWith("x-riak-index-"));
+    const links = headers.link?.replace(LINK_TO_BUCKET, "");
+    if (links) this.#riakHeaders.push(["link", links]);
     if (!this.contentType || Number.isNaN(this.lastModified.getTime())) {
       throw new Misunderstood("a value has lost its Content-Type or its Last-Modified");
     }
@@ -36,6 +46,8 @@ class Sibling {
     return (this.#json ??= decodeJson(this.value));
   }
 }
+
+export const { riakHeadersOf } = Sibling;
 
 class Fetched {
   #resolve;
@@ -124,10 +136,11 @@ export async function fetchedOfJson(entries, context, resolve) {
   const siblings = [];
   for (const entry of entries) {
     const stored = bytesOf(keyOf(entry?.value));
-    const { "content-type": type, "content-encoding": contentEncoding, ...fields } = entry.metadata ?? {};
+    const { "content-type": type, "content-encoding": contentEncoding, link, ...fields } = entry.metadata ?? {};
     const headers = {
       ...Object.fromEntries(Object.entries(fields).map(([name, text]) => [`x-riak-${name}`, text])),
       "content-type": type ?? "application/octet-stream",
+      link,
       // A single read shows no milliseconds.
       "last-modified": new Date(entry.written_at).setUTCMilliseconds(0),
       "x-starling-expires-at": entry.expires_at,

@@ -8,6 +8,7 @@ import { Misunderstood } from "./check.js";
 import { ConditionNotMet, InvalidRequest, StarlingError } from "./errors.js";
 import { bytesOf, fetchedOfJson, jsonOf } from "./objects.js";
 import { conflictPause } from "./retry.js";
+import { updated } from "./updates.js";
 
 /**
  * @typedef {import("./index.js").Key} Key
@@ -16,8 +17,8 @@ import { conflictPause } from "./retry.js";
  * @typedef {import("./retry.js").Router} Router
  * @typedef {ReturnType<Router["deadline"]>} Deadline
  * @typedef {string} Address The JSON members `type`, `bucket` and `key`. As text, an address can be the key of a Map.
- * @typedef {{ actions: Map<Address, Options>, hasEnded: boolean }} Draft
- * @typedef {{ exists: boolean, context: string }} Read
+ * @typedef {{ actions: Map<Address, Options>, hasEnded: boolean, reads?: Map<Address, Read> }} Draft
+ * @typedef {import("./index.js").Fetched & { context: string }} Read
  */
 
 /** @type {WeakMap<object, import("./strict.js").Target>} Each strict bucket registers its private fields here. */
@@ -39,7 +40,9 @@ class Actions {
   /** @type {(bucket: object, key: Key, value: unknown, options?: Options) => this} */
   put(bucket, key, value, options = {}) {
     const { ttl, contentType, contentEncoding, metadata, ...conditions } = optionsOf(options);
-    const fields = valueFields(value, { ttl, contentType, contentEncoding, metadata });
+    const read = this.#draft.reads?.get(addressOf(this.#router, bucket, key));
+    const stored = updated(read, value, { contentType, contentEncoding, metadata });
+    const fields = valueFields(stored, ttl ?? (read?.exists ? "keep" : undefined));
     return this.#push(bucket, key, { action: "put", ...fields }, conditions);
   }
 
@@ -118,9 +121,10 @@ export function snapshot(router, keys, options) {
 export async function transactWith(router, keys, decide, options) {
   const [addresses, deadline] = [addressesOf(router, keys), deadlineOf(router, options)];
   for (let conflicts = 1; ; conflicts++) {
-    const [began, draft] = [performance.now(), { actions: new Map(), hasEnded: false }];
+    const began = performance.now();
     const values = await read(router, addresses, deadline);
     const reads = new Map(addresses.map((address, index) => [address, values[index]]));
+    const draft = { actions: new Map(), hasEnded: false, reads };
     const result = await decide(values, new Actions(router, draft));
     const actions = end(draft);
     if (actions.size === 0) return result;

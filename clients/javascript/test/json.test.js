@@ -68,7 +68,7 @@ test("large integers keep their digits through an update", async () => {
   const bucket = client.strict("json-integers");
   await bucket.put("k", '{"__proto__": [9007199254740993, 1e+16, 9007199254740993.0, 1.5e300, -0.25, "1"]}');
   await bucket.updateJson("k", (value) => value);
-  const expected = '{"__proto__":[9007199254740993,10000000000000000,9007199254740993,1.5e+300,-0.25,"1"]}';
+  const expected = '{"__proto__":[9007199254740993,10000000000000000,9007199254740993,1.5e300,-0.25,"1"]}';
   assert.equal((await bucket.get("k")).text, expected);
 });
 

@@ -350,7 +350,8 @@ def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, A
         if write.if_unchanged:
             raise InvalidRequest("a put takes if_absent or if_unchanged, not both")
         fields["condition"] = "absent"
-    stored = value_fields(write.value, write.ttl, write.content_type, write.content_encoding, write.metadata)
+    headers = value_headers(write.value, write.content_type, write.metadata, write.content_encoding)
+    stored = value_fields(write.value, write.ttl, headers)
     fields |= stored
     if isinstance(write.value, Mapping | list):
         # Keep the bytes for a single put, because the caller may have changed its dict by then.
@@ -371,14 +372,7 @@ def _failure_of(error: Any) -> Failure:
     return Failure(error["kind"], "; ".join(str.splitlines(error["message"])), error.get("retry_after", 0.0))
 
 
-def value_fields(
-    value: Value,
-    ttl: Ttl | None,
-    content_type: str | None,
-    content_encoding: str | None,
-    metadata: Mapping[str, str] | None,
-) -> dict[str, Any]:
-    headers = value_headers(value, content_type, metadata, content_encoding)
+def value_fields(value: Value, ttl: Ttl | None, headers: Mapping[str, str]) -> dict[str, Any]:
     stored = {name.removeprefix("x-riak-"): text for name, text in headers.items()}
     return {"value": blob_of(bytes_of(value)), "ttl": None if ttl is None else str(seconds_of(ttl)), "metadata": stored}
 

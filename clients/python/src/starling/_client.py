@@ -160,11 +160,12 @@ class Client:
 
         Otherwise it begins again, so `function` may be called several times. Returns the result of the last call.
         `timeout` is for all rounds together. Shortly before that deadline, a conflict raises `ConditionNotMet`.
+        A put of one of the `keys` keeps the key's expiry and all fields that are not given, as `Bucket.update` does.
         """
         rounds = ReadAndRetry(self._router, keys, timeout)
         while True:
-            actions = Actions(self._router)
-            result = function(self._run(rounds.read()), actions)
+            values, actions = self._run(rounds.read())
+            result = function(values, actions)
             if inspect.iscoroutine(result):
                 result.close()
                 raise TypeError("`Client` cannot await the function: use a plain one, or `AsyncClient`")
@@ -312,8 +313,8 @@ class AsyncClient:
         """See `Client.transact_with`. `function` may be an async function."""
         rounds = ReadAndRetry(self._router, keys, timeout)
         while True:
-            actions = Actions(self._router)
-            result = function(await self._run(rounds.read()), actions)
+            values, actions = await self._run(rounds.read())
+            result = function(values, actions)
             if inspect.isawaitable(result):
                 result = await result
             if await self._run(rounds.commit(actions)):

@@ -18,6 +18,10 @@ from starling._steps import Response, headers_of
 CONTEXT = "x-riak-vclock"
 DELETED = "x-riak-deleted"
 METADATA_PREFIX = "x-riak-meta-"
+INDEX_PREFIX = "x-riak-index-"
+LINK = "link"
+# A read puts this link to the bucket before the stored links.
+LINK_TO_BUCKET = re.compile(r'^<[^>]*>; rel="up"(, |$)')
 
 Value = bytes | str | Json
 
@@ -34,6 +38,8 @@ class Sibling:
     last_modified: datetime
     """When the value was written, in whole seconds, by the clock of the node that took the write."""
     expires_at: datetime | None
+    _riak_headers: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
+    """The links and the index entries, which an update writes back."""
 
     @property
     def text(self) -> str:
@@ -228,25 +234,29 @@ def _part_of(part: bytes) -> Response:
 
 def _sibling_of(part: Response) -> Sibling:
     modified = parsedate_to_datetime(part.headers["last-modified"])
-    return _sibling(part.body, part.headers, METADATA_PREFIX, modified, expiry_of(part.headers))
+    return _sibling(part.body, part.headers, modified, expiry_of(part.headers))
 
 
 def _json_sibling_of(sibling: Any) -> Sibling:
     value = _content_of(sibling["value"])
     fields = {"content-type": "application/octet-stream", **sibling.get("metadata", {})}
+    headers = {f"x-riak-{name}" if name.startswith(("meta-", "index-")) else name: fields[name] for name in fields}
     # Leave out the milliseconds, which a single read does not show.
     modified = datetime.fromisoformat(sibling["written_at"][:19] + "+00:00")
-    return _sibling(value, fields, "meta-", modified, moment_of(sibling.get("expires_at")))
+    return _sibling(value, headers, modified, moment_of(sibling.get("expires_at")))
 
 
-def _sibling(
-    stored: bytes, fields: Mapping[str, str], prefix: str, modified: datetime, expiry: datetime | None
-) -> Sibling:
-    encoding = fields.get(ENCODING, "")
+def _sibling(stored: bytes, headers: Mapping[str, str], modified: datetime, expiry: datetime | None) -> Sibling:
+    encoding = headers.get(ENCODING, "")
     plain = decompress(stored, encoding)
     value, kept_encoding = (stored, encoding) if plain is None else (plain, None)
-    metadata = {name.removeprefix(prefix): text for name, text in fields.items() if name.startswith(prefix)}
-    return Sibling(value, fields["content-type"], kept_encoding, metadata, modified, expiry)
+    metadata = {
+        name.removeprefix(METADATA_PREFIX): text for name, text in headers.items() if name.startswith(METADATA_PREFIX)
+    }
+    riak_headers = {name: text for name, text in headers.items() if name.startswith(INDEX_PREFIX)}
+    if links := LINK_TO_BUCKET.sub("", headers.get(LINK, "")):
+        riak_headers[LINK] = links
+    return Sibling(value, headers["content-type"], kept_encoding, metadata, modified, expiry, riak_headers)
 
 
 def expiry_of(headers: Mapping[str, str]) -> datetime | None:

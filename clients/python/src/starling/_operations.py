@@ -21,6 +21,7 @@ from starling._objects import (
     METADATA_PREFIX,
     Fetched,
     Resolve,
+    Sibling,
     Value,
     Written,
     buckets_of,
@@ -157,8 +158,8 @@ class Operations:
         """Reads the key, resolves its siblings, and writes `change(value)` if the key is still unchanged.
 
         It begins again if another writer was faster, so `change` may be called several times. The expiry, the content
-        type and the metadata are kept unless they are given. The new value is stored without compression.
-        A dict or a list is stored as JSON, and keeps only a content type of JSON.
+        type and the metadata are kept unless they are given, and so are Riak's links and index entries. The new value
+        is stored without compression. A dict or a list is stored as JSON, and keeps only a content type of JSON.
         After `ConcurrentWrite`, the new value is stored beside that of another writer.
         """
         quorums = {"r": r, **self.write_quorums(w, None, sloppy)}
@@ -169,13 +170,8 @@ class Operations:
             if any(sibling.content_encoding for sibling in read.siblings):
                 raise InvalidRequest("the client cannot decompress this value: use get and put instead of update")
             value = change(read.value)
-            oldest_first = sorted(read.siblings, key=lambda sibling: sibling.last_modified)
-            kept_type = oldest_first[-1].content_type if oldest_first else ""
-            if isinstance(value, Mapping | list) and not kept_type.split(";")[0].endswith(("/json", "+json")):
-                kept_type = JSON_TYPE
-            kept_metadata = {name: text for sibling in oldest_first for name, text in sibling.metadata.items()}
             headers = write_headers(read.context, if_unchanged=True, idempotency_key=None, is_strict=self.is_strict)
-            headers |= value_headers(value, content_type or kept_type, kept_metadata if metadata is None else metadata)
+            headers |= updated_headers(read, value, content_type, metadata)
             if read.siblings:
                 # Require that the key still has a value. Otherwise a value that expires meanwhile would be written
                 # again without its expiry.
@@ -363,6 +359,38 @@ def value_headers(
     if content_encoding:
         fields["content-encoding"] = content_encoding
     return {"content-type": content_type or _default_type(value), **fields}
+
+
+def updated_headers(
+    read: Fetched,
+    value: Value,
+    content_type: str | None,
+    metadata: Mapping[str, str] | None,
+    content_encoding: str | None = None,
+) -> dict[str, str]:
+    """Like `value_headers`, but keeps all fields of `read` that are not given."""
+    if not read.siblings:
+        return value_headers(value, content_type, metadata, content_encoding)
+    # The last sibling wins a conflict. It is the sibling that `resolve` has chosen, or else the newest.
+    siblings = sorted(read.siblings, key=lambda sibling: (sibling.value == read.value, sibling.last_modified))
+    last = siblings[-1]
+    if not isinstance(value, Mapping | list) or last.content_type.split(";")[0].endswith(("/json", "+json")):
+        content_type = content_type or last.content_type
+    if metadata is None:
+        metadata = {name: text for sibling in siblings for name, text in sibling.metadata.items()}
+    if last.content_encoding and value == last.value:
+        content_encoding = content_encoding or last.content_encoding
+    return _merged_riak_headers(siblings) | value_headers(value, content_type, metadata, content_encoding)
+
+
+def _merged_riak_headers(siblings: list[Sibling]) -> dict[str, str]:
+    """Takes the union of each list, because a query finds a key by the terms of all its siblings."""
+    lists: dict[str, list[str]] = {}
+    for sibling in siblings:
+        for name, text in sibling._riak_headers.items():
+            earlier = lists.get(name, [])
+            lists[name] = earlier + [item for item in text.split(", ") if item not in earlier]
+    return {name: ", ".join(items) for name, items in lists.items()}
 
 
 def _default_type(value: Value) -> str:

@@ -11,7 +11,15 @@ from starling._errors import ConditionNotMet, InvalidRequest, StarlingError
 from starling._failover import Failover
 from starling._integrity import Unexpected
 from starling._objects import Fetched, Value, expect_status, json_siblings_of, key_bytes
-from starling._operations import JSON_CONTENT, Key, Ttl, check_strict_context, identity_headers, seconds_of
+from starling._operations import (
+    JSON_CONTENT,
+    Key,
+    Ttl,
+    check_strict_context,
+    identity_headers,
+    seconds_of,
+    updated_headers,
+)
 from starling._retry import TRANSACT_PATH, Deadline, Request, Router, conflict_pause
 from starling._steps import Response, Sleep, Steps
 
@@ -20,6 +28,7 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 FEATURE = "transactions"
+NOT_READ = Fetched((), None)
 
 AnyStrictBucket = StrictBucket | AsyncStrictBucket
 Keys = Iterable[tuple[AnyStrictBucket, Key]]
@@ -50,8 +59,10 @@ class Actions:
     `if_absent` requires that the key has no value, and `if_exists` that it has one.
     """
 
-    def __init__(self, router: Router | Failover) -> None:
-        self._router, self._has_ended = router, False
+    def __init__(self, router: Router | Failover, reads: Mapping[_Address, Fetched] | None = None) -> None:
+        self._router = router
+        self._reads = reads or {}
+        self._has_ended = False
         self._actions: FieldsOfActions = {}
 
     def put(
@@ -66,8 +77,14 @@ class Actions:
         metadata: Mapping[str, str] | None = None,
         **conditions: "Unpack[_Conditions]",
     ) -> None:
-        """Replaces the key's value. The options of the value are those of `Bucket.put`."""
-        fields = value_fields(value, ttl, content_type, content_encoding, metadata)
+        """Replaces the key's value. The options of the value are those of `Bucket.put`.
+
+        A key that `transact_with` has read keeps its expiry and all fields that are not given, as in `Bucket.update`.
+        """
+        read = self._reads.get(_address_of(self._router, bucket, key), NOT_READ)
+        if ttl is None and read.exists:
+            ttl = "keep"
+        fields = value_fields(value, ttl, updated_headers(read, value, content_type, metadata, content_encoding))
         self._push("put", bucket, key, fields | _conditions(**conditions))
 
     def delete(self, bucket: AnyStrictBucket, key: Key, **conditions: "Unpack[_Conditions]") -> None:
@@ -121,11 +138,12 @@ class ReadAndRetry:
         self._reads: dict[_Address, Fetched] = {}
         self._conflicts, self._began = 0, 0.0
 
-    def read(self) -> Steps[list[Fetched]]:
+    def read(self) -> Steps[tuple[list[Fetched], Actions]]:
+        """Returns the arguments of the application's function."""
         self._began = time.monotonic()
         values = yield from _read(self._router, self._addresses, self._deadline)
         self._reads = dict(zip(self._addresses, values, strict=True))
-        return values
+        return values, Actions(self._router, self._reads)
 
     def commit(self, collected: Actions) -> Steps[bool]:
         """Returns False, after a pause, if a key that was read has changed."""
