@@ -31,7 +31,8 @@ const DELETED = Object.freeze({ context: undefined, siblingCount: 0, expiresAt: 
  * @param {Target} target
  * @param {Options} options
  */
-export async function* scanPages({ router, type, name, resolve }, options) {
+export async function* scanPages(target, options) {
+  const { router, type, name } = target;
   const { prefix = "", values = true, clocks, tombstones, partitions, cursor, ...rest } = optionsOf(options);
   const { pageSize, allowIncomplete, ...unknown } = rest;
   refuse(unknown);
@@ -49,7 +50,7 @@ export async function* scanPages({ router, type, name, resolve }, options) {
   const send = (from, hasClocks) => {
     const ofPage = { ...query, clocks: flagOf(hasClocks), cursor: from };
     const get = { method: "GET", path: "/v1/scan", headers: {}, body: undefined };
-    const interpret = (/** @type {Verified} */ response) => pageOf(response, from, resolve);
+    const interpret = (/** @type {Verified} */ response) => pageOf(response, from, target);
     const deadline = router.deadline();
     return sendPage(allowIncomplete, (parameters) =>
       router.send({ ...get, query: { ...ofPage, ...parameters } }, deadline, interpret, refuseOlderNode),
@@ -122,13 +123,16 @@ export function deleteMany({ router, type, name, bucket }, entries, { w, pw, tim
 /**
  * The entries in a page of a scan, a range or a query.
  * @param {{ entries: any[] }} page
- * @param {unknown} resolve
+ * @param {Target} target
  */
-export async function entriesOf(page, resolve) {
+export async function entriesOf(page, { type, resolve }) {
+  // A strict write refuses an empty context. With undefined, the write would overwrite any value.
+  const noContext = isStrictType(type) ? "" : undefined;
   const entries = [];
   for (const entry of page.entries) {
     const fields = { key: keyOf(entry?.key), deleted: entry.deleted, clock: entry.clock, cursor: entry.cursor };
-    entries.push(withParts(Object.assign(await fetchedOfJson(entry.siblings ?? [], entry.context, resolve), fields)));
+    const fetched = await fetchedOfJson(entry.siblings ?? [], entry.context ?? noContext, resolve);
+    entries.push(withParts(Object.assign(fetched, fields)));
   }
   return entries;
 }
@@ -136,15 +140,15 @@ export async function entriesOf(page, resolve) {
 /**
  * @param {Verified} response
  * @param {string | undefined} cursor
- * @param {unknown} resolve
+ * @param {Target} target
  */
-async function pageOf(response, cursor, resolve) {
+async function pageOf(response, cursor, target) {
   const page = jsonOf(response);
   // A page that does not advance would make the scan endless.
   if (!Array.isArray(page?.entries) || page.next === undefined || (page.next && page.next === cursor)) {
     throw new Misunderstood("the answer is not the requested page of the scan");
   }
-  const entries = await entriesOf(page, resolve);
+  const entries = await entriesOf(page, target);
   return { items: entries, next: page.next, mayBeIncomplete: page.may_be_incomplete === true };
 }
 

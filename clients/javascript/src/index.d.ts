@@ -383,16 +383,16 @@ export interface IndexBuild {
 /** The value of an indexed field. An integer beyond `Number.MAX_SAFE_INTEGER` is a bigint. */
 export type Scalar = string | number | bigint | boolean | null;
 
-/** A bound matches only values of its own JSON type. `null` is a value, and `undefined` stands for no bound. */
+/** A bound matches only values of its own JSON type. `undefined` stands for no bound, and `null` is refused. */
 export interface QueryOptions extends PageOptions {
   /** The values of the leading fields. The bounds and the prefix apply to the next field. */
   equal?: readonly Scalar[];
   /** The lower bound, inclusive. It is the lower bound in a reverse query too. */
-  from?: Scalar | undefined;
+  from?: NonNullable<Scalar> | undefined;
   /** The upper bound, exclusive. */
-  to?: Scalar | undefined;
+  to?: NonNullable<Scalar> | undefined;
   /** An inclusive upper bound, in place of `to`. */
-  through?: Scalar | undefined;
+  through?: NonNullable<Scalar> | undefined;
   /** Selects only the texts with this prefix. */
   prefix?: string | undefined;
   /** Finds the values that are not JSON, lack a field, or exceed a limit of the index. */

@@ -89,9 +89,9 @@ export class Query {
    * @returns {Promise<Page>}
    */
   #page(query) {
-    const { router, resolve } = this.#target;
+    const { router } = this.#target;
     const request = { method: "GET", path: "/v1/query", headers: {}, body: undefined, feature: FEATURE };
-    const interpret = (/** @type {Verified} */ response) => pageOf(response, query.cursor, resolve);
+    const interpret = (/** @type {Verified} */ response) => pageOf(response, query.cursor, this.#target);
     const deadline = router.deadline(this.#timeout);
     return sendPage(this.#allowIncomplete, (parameters) =>
       router.send({ ...request, query: { ...query, ...parameters } }, deadline, interpret),
@@ -110,6 +110,10 @@ function conditionsOf(conditions) {
   if (to !== undefined && through !== undefined) throw new InvalidRequest("a query takes `to` or `through`, not both");
   if (prefix !== undefined && typeof prefix !== "string") throw new TypeError("the prefix of a query is a string");
   const bounds = Object.entries({ from, to, through }).filter(([, bound]) => bound !== undefined);
+  // A bound matches only values of its own type, so an unset variable would hide every other value.
+  if (bounds.some(([, bound]) => bound === null)) {
+    throw new TypeError("null is not a bound: leave it out, or pass undefined. To find null, pass it in `equal`");
+  }
   return {
     equal: equal?.length ? `[${Array.from(equal, scalarJson).join()}]` : undefined,
     ...Object.fromEntries(bounds.map(([name, bound]) => [name, scalarJson(bound)])),
@@ -128,12 +132,12 @@ function contentsOf(options) {
 /**
  * @param {Verified} response
  * @param {string | undefined} cursor
- * @param {unknown} resolve
+ * @param {import("./bulk.js").Target} target
  */
-async function pageOf(response, cursor, resolve) {
+async function pageOf(response, cursor, target) {
   const page = jsonOf(response, quoteTermNumbers);
   checkPage(page, cursor, "query");
-  const found = await entriesOf(page, resolve);
+  const found = await entriesOf(page, target);
   const entries = found.map((entry, at) => Object.assign(entry, { term: termOf(page.entries[at].term) }));
   return { entries, count: page.count, next: page.next ?? undefined, mayBeIncomplete: page.may_be_incomplete === true };
 }

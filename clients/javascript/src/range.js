@@ -173,9 +173,9 @@ export class Range {
    * @returns {Promise<Page>}
    */
   #page(query, deadline, allowIncomplete) {
-    const { router, resolve } = this.#target;
+    const { router } = this.#target;
     const request = { method: "GET", path: "/v1/range", headers: {}, body: undefined, feature: "ranges" };
-    const interpret = (/** @type {Verified} */ response) => pageOf(response, query.cursor, resolve);
+    const interpret = (/** @type {Verified} */ response) => pageOf(response, query.cursor, this.#target);
     return sendPage(allowIncomplete, (parameters) =>
       router.send({ ...request, query: { ...query, ...parameters } }, deadline, interpret),
     );
@@ -199,11 +199,11 @@ function partlyDeleted(cause) {
 /**
  * @param {Verified} response
  * @param {string | undefined} cursor
- * @param {unknown} resolve
+ * @param {import("./bulk.js").Target} target
  */
-async function pageOf(response, cursor, resolve) {
+async function pageOf(response, cursor, target) {
   const page = jsonOf(response);
   checkPage(page, cursor, "range");
-  const entries = await entriesOf(page, resolve);
+  const entries = await entriesOf(page, target);
   return { entries, count: page.count, next: page.next, mayBeIncomplete: page.may_be_incomplete === true };
 }

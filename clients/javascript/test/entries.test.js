@@ -37,6 +37,17 @@ test("the context of an entry guards a write", async () => {
   }
 });
 
+test("a strict entry without a context cannot make a write unconditional", async () => {
+  const jobs = client.orderedStrict("unguarded");
+  await jobs.createIndex("by-state", ["state"]);
+  await jobs.put("g/1", { state: "new" });
+  const listings = [jobs.range("g"), jobs.query("by-state")].map((selection) => selection.entries({ contexts: false }));
+  for (const entries of [jobs.scan({ clocks: false }), ...listings]) {
+    const [{ key, context }] = await collect(entries);
+    await assert.rejects(jobs.put(key, { state: "mine" }, { context }), /context is empty/);
+  }
+});
+
 test("the context of a scanned set spares a later addition", async () => {
   const sets = client.sets("scanned");
   await sets.add(makeKey("ann", 9), "old");

@@ -52,10 +52,10 @@ test("values are exact in both directions, and falsy bounds are not dropped", as
   const json = `-9007199254740993,9007199254740991,0.1,${JSON.stringify(lookalike)},"7",null,false`;
   const equal = [-9007199254740993n, 9007199254740991, 0.1, lookalike, "7", null, false];
   const { bucket, queries } = scripted(page([lookalike], null).replace('"TERM"', `${json},0.12e52,0.1e-50`));
-  const [{ key, term }] = await all(bucket.query("i", { equal, from: null, through: false, prefix: "" }));
+  const [{ key, term }] = await all(bucket.query("i", { equal, from: 0, through: false, prefix: "" }));
   assert.deepEqual([key, term], [lookalike, [...equal, 12n * 10n ** 50n, 1e-51]]);
   const sent = ["equal", "from", "to", "through", "prefix"].map((name) => queries[0].get(name));
-  assert.deepEqual(sent, [`[${json}]`, "null", null, "false", ""]);
+  assert.deepEqual(sent, [`[${json}]`, "0", null, "false", ""]);
 });
 
 test("bad arguments are refused before any request", async () => {
@@ -66,6 +66,12 @@ test("bad arguments are refused before any request", async () => {
   ["ann", undefined, [undefined], [new Date()], [[1]]].map((equal) => ({ equal })).forEach(refuses(TypeError));
   ["ann", false, 0, null, [], { r: 1 }, { prefix: 1 }].forEach(refuses(TypeError));
   await assert.rejects(bucket.createIndex("i", "city"), /TypeError.*array of strings/);
+});
+
+test("null is refused as a bound, because it would match only null", () => {
+  for (const bound of ["from", "to", "through"]) {
+    assert.throws(() => scripted().bucket.query("i", { [bound]: null }), /TypeError.*leave it out/);
+  }
 });
 
 test("a missing index is an error for a query, but not for a drop", async () => {

@@ -30,7 +30,7 @@ describe("a cluster builds, queries and drops an index", { concurrency: true }, 
       assert.deepEqual((await bucket.indexes()).map(({ fields }) => fields), [["x", "y"]]);
       await assert.rejects(bucket.createIndex("i", ["y"]), IndexExists);
       assert.equal(await keys({ equal: [null], to: BIG + 1n }), "a");
-      assert.equal(await keys({ through: null, reverse: true }), "ba");
+      assert.equal(await keys({ equal: [null], reverse: true }), "ba");
       assert.equal(await keys({ equal: [false, 0.1] }), "c");
       assert.equal(await keys({ prefix: "é +" }), "d");
       assert.equal(await keys({ leftOut: true }), "e");

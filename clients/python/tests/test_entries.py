@@ -40,6 +40,16 @@ def test_the_context_of_an_entry_guards_a_write(client):
         assert isinstance(jobs.put_many([Put(job.key, {}, context=job.context)])[0], ConditionNotMet)
 
 
+def test_a_strict_entry_without_a_context_cannot_make_a_write_unconditional(client):
+    jobs = client.ordered_strict("unguarded")
+    jobs.create_index("by-state", ["state"])
+    jobs.put("g/1", {"state": "new"})
+    selections = [jobs.range("g"), jobs.query("by-state")]
+    for (job,) in [jobs.scan(clocks=False), *(selection.entries(contexts=False) for selection in selections)]:
+        with pytest.raises(InvalidRequest, match="context is empty"):
+            jobs.put(job.key, {"state": "mine"}, context=job.context)
+
+
 def test_async_entries_have_contexts_and_take_parts(client, node):
     client.ordered("async-entries").create_index("by-n", ["n"])
     client.ordered("async-entries").put(make_key(GROUP, 9), {"n": 1})

@@ -27,7 +27,7 @@ def test_a_node_builds_queries_and_drops_an_index(node, kind):
         def keys(*equal, **options):
             return "".join(key[-1] for key in bucket.query("i", *equal, **options).keys())
 
-        assert [keys(None, BIG), keys(None, to=BIG + 1), keys(through=None, reverse=True)] == ["a", "a", "ba"]
+        assert [keys(None, BIG), keys(None, to=BIG + 1), keys(None, reverse=True)] == ["a", "a", "ba"]
         assert [keys(False, 0.1), keys(prefix="é +"), keys(left_out=True)] == ["c", "d", "e"]
         (first,) = bucket.query("i", limit=1).entries(contexts=True)
         assert first.context and (first.term, json.loads(first.text)["y"]) == ((None, BIG), BIG)
@@ -99,9 +99,9 @@ def test_an_async_bucket_creates_and_queries_an_index():
 def test_values_are_sent_exactly_and_falsy_bounds_are_not_dropped():
     bucket, requests = scripted(page("", None))
     digits = "0." + "123456789" * 5
-    bucket.query("i", BIG, Decimal(digits), 0.1, "7", None, from_=None, through=False, prefix="").count()
+    bucket.query("i", BIG, Decimal(digits), 0.1, "7", None, from_=0, through=False, prefix="").count()
     sent = [requests[0].url.params.get(name) for name in ["equal", "from", "to", "through", "prefix"]]
-    assert sent == [f'[{BIG},{digits},0.1,"7",null]', "null", None, "false", ""]
+    assert sent == [f'[{BIG},{digits},0.1,"7",null]', "0", None, "false", ""]
 
 
 def test_bad_arguments_are_refused_before_any_request():
@@ -118,6 +118,12 @@ def test_bad_arguments_are_refused_before_any_request():
     for fields in ["city", {"a", "b"}, [1]]:
         with pytest.raises(TypeError, match="list of strings"):
             bucket.create_index("i", fields)
+
+
+@pytest.mark.parametrize("bound", ["from_", "to", "through"])
+def test_none_is_refused_as_a_bound_because_it_would_match_only_null(bound):
+    with pytest.raises(TypeError, match="leave it out"):
+        scripted()[0].query("i", **{bound: None})
 
 
 def test_a_missing_index_is_an_error_and_is_not_retried():

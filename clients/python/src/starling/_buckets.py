@@ -169,7 +169,7 @@ class Bucket(Handle):
     ) -> Query:
         """Selects keys by an index, and sends nothing yet. A query needs the permissions `list` and `read`.
 
-        A bound matches only values of its own JSON type. None is JSON's null, so `...` stands for no bound.
+        A bound matches only values of its own JSON type. `...` stands for no bound, and None is refused.
 
         Args:
             index: The name of the index.

@@ -21,7 +21,7 @@ from starling._steps import Response, Steps
 
 Scalar = str | int | float | Decimal | bool | None
 """The value of an indexed field. None is JSON's null."""
-Bound = Scalar | EllipsisType
+Bound = str | int | float | Decimal | bool | EllipsisType
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -72,7 +72,7 @@ class QueryRequest:
 
     def _parse(self, response: Response, has_values: bool) -> QueryPage:
         def match_of(entry: Any) -> Match:
-            return Match(**vars(scanned_of(entry, has_values, self.operations.resolve)), term=tuple(entry["term"]))
+            return Match(**vars(scanned_of(entry, has_values, self.operations)), term=tuple(entry["term"]))
 
         page = counted_page_of(response, self.cursor, "query")
         return QueryPage(list(map(match_of, page["entries"])), page["count"], page["next"], may_be_incomplete(page))
@@ -86,6 +86,9 @@ def conditions_of(
     if not isinstance(prefix, str | None):
         raise TypeError(f"the prefix of a query is a str, not {type(prefix).__name__}")
     bounds: dict[str, Bound] = {"from": from_, "to": to, "through": through}
+    # A bound matches only values of its own type, so an unset variable would hide every other value.
+    if None in bounds.values():
+        raise TypeError("None is not a bound: leave it out, or pass `...`. To find null, pass None as a field's value")
     return {
         "equal": f"[{','.join(map(_json_of, equal))}]" if equal else None,
         **{name: _json_of(bound) for name, bound in bounds.items() if bound is not ...},

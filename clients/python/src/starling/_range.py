@@ -160,7 +160,7 @@ class RangeQuery:
     def _parse(self, response: Response, has_values: bool) -> RangePage:
         page = counted_page_of(response, self.cursor, "range")
         count, cursor = page["count"], page["next"]
-        entries = [scanned_of(entry, has_values, self.operations.resolve) for entry in page["entries"]]
+        entries = [scanned_of(entry, has_values, self.operations) for entry in page["entries"]]
         has_more, limit = rest_after(cursor, count, self.limit)
         rest = replace(self, cursor=cursor, limit=limit) if has_more else None
         return RangePage(entries, count, rest, may_be_incomplete(page))

@@ -8,7 +8,7 @@ from typing import Any
 
 from starling._errors import InvalidRequest
 from starling._integrity import Unexpected
-from starling._objects import Fetched, Resolve, json_siblings_of, key_of, may_be_incomplete
+from starling._objects import Fetched, json_siblings_of, key_of, may_be_incomplete
 from starling._operations import Operations
 from starling._paging import Contents, send_page
 from starling._parts import Keyed, KeyPrefix
@@ -74,15 +74,17 @@ class Scan:
         # Require the next page to differ from this page, or the scan would never end.
         if response.status != 200 or (cursor is not None and page["next"] == cursor):
             raise Unexpected("the answer is not the requested page of the scan")
-        entries = [scanned_of(entry, self.contents.values, self.operations.resolve) for entry in page["entries"]]
+        entries = [scanned_of(entry, self.contents.values, self.operations) for entry in page["entries"]]
         return [entry for entry in entries if self.prefix.matches(entry.key)], page["next"], may_be_incomplete(page)
 
 
-def scanned_of(entry: Any, has_values: bool, resolve: Resolve | None) -> Scanned:
+def scanned_of(entry: Any, has_values: bool, operations: Operations) -> Scanned:
+    # A strict write refuses an empty context. With None, the write would overwrite any value.
+    no_context = "" if operations.is_strict else None
     return Scanned(
         json_siblings_of(entry["siblings"]) if has_values else (),
-        entry["context"] if "context" in entry else None,
-        resolve,
+        entry.get("context", no_context),
+        operations.resolve,
         key=key_of(entry["key"]),
         deleted=entry["deleted"],
         clock=entry.get("clock"),
