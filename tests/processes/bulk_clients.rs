@@ -56,7 +56,8 @@ async fn an_import_uses_bulk_calls_and_keeps_the_order_and_the_limits_of_its_rec
     assert_eq!(starling.json(0, &["import", "carts", &first])["stored"], 1000);
 
     let changes = [records(0..500, 1), records(500..1000, 2), records(500..1000, 3)].concat();
-    let replaced = starling.json(0, &["import", "carts", &starling.file("changes.jsonl", &changes), "--replace"]);
+    let changes = starling.file("changes.jsonl", &changes);
+    let replaced = starling.json(0, &["import", "carts", &changes, "--replace", "--allow=duplicates"]);
     assert_eq!((&replaced["unchanged"], &replaced["stored"]), (&500.into(), &1000.into()), "{replaced}");
     let last = starling.file("last.jsonl", &[records(0..500, 1), records(500..1000, 3)].concat());
     assert_eq!(starling.json(0, &["import", "carts", &last, "--verify"])["matching"], 1000);
@@ -69,7 +70,7 @@ async fn an_import_uses_bulk_calls_and_keeps_the_order_and_the_limits_of_its_rec
 
     // The first records open the window, so the malformed records are all in flight at the halt.
     let broken = starling.file("broken.jsonl", &(records(0..1000, 1) + &"no JSON\n".repeat(3000)));
-    let halted = starling.run(&["import", "broken", &broken, "-o", "json"]);
+    let halted = starling.run(&["import", "broken", &broken, "--allow=malformed", "-o", "json"]);
     assert!(halted.stderr.contains("more than 1000 records failed"), "{}", halted.stderr);
     let report = halted.json();
     assert_eq!((list(&report["failures"]).len(), &report["complete"]), (1001, &false.into()));

@@ -219,7 +219,7 @@ async fn an_import_reads_json_lines_and_csv_and_lists_malformed_records() {
     let starling = Starling::of(&cluster);
     let lines = "{\"id\":\"a\",\"n\":1}\nnot json\n{\"n\":2}\n{\"id\":\"b\"}\n";
     let lines = starling.file("records.jsonl", lines);
-    let imported = starling.json(1, &["import", "lines", &lines, "--key", "id"]);
+    let imported = starling.json(1, &["import", "lines", &lines, "--key", "id", "--allow=malformed"]);
     assert_eq!((&imported["stored"], &imported["failed"], &imported["complete"]), (&2.into(), &2.into(), &true.into()));
     let failures: Vec<(u64, &str)> = list(&imported["failures"])
         .iter()
@@ -268,7 +268,8 @@ async fn an_import_takes_files_as_spreadsheets_save_them() {
     assert!(text(&refused["hint"]).contains("--encoding windows-1252"), "{refused}");
     assert_eq!(starling.run(&["keys", "latin"]).text(), "", "nothing is imported from half a file");
 
-    let mut import = starling.command(&["import", "piped", "-", "--key", "id", "--encoding", "latin1"]);
+    let mut import =
+        starling.command(&["import", "piped", "-", "--key", "id", "--encoding", "latin1", "--allow=duplicates"]);
     import.stdin(fs::File::open(&file).unwrap());
     let piped = blocking(|| import.output().unwrap());
     assert!(piped.status.success(), "{piped:?}");

@@ -83,7 +83,7 @@ async fn an_export_with_a_node_down_restores_siblings_expiry_times_and_binary_va
     let whole = fs::read_to_string(&file).unwrap();
     let cut = starling.file("cut.jsonl", whole.rsplit_once("{\"end\"").unwrap().0);
     let refused = starling.error(1, &["import", "copies", &cut]);
-    assert!(text(&refused["message"]).contains("is not whole"), "{refused}");
+    assert!(text(&refused["message"]).contains("is truncated"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

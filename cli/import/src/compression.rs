@@ -138,6 +138,9 @@ struct Decoder<R>(R);
 
 impl<R: Read> Read for Decoder<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer).map_err(|error| io::Error::other(format!("decompression failed: {error}")))
+        self.0.read(buffer).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => io::Error::other("decompression failed: the file is truncated"),
+            _ => io::Error::other(format!("decompression failed: {error}")),
+        })
     }
 }

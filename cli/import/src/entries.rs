@@ -22,7 +22,7 @@ pub fn open_export(
     let header = lines.header().map_err(|source| ImportError::Export { path: input.path.clone(), source })?;
     let Some(totals) = totals(&scan.excerpt.end) else {
         return Err(ImportError::content(
-            format!("the export in {} is not whole", input.path.display()),
+            format!("the export in {} is truncated", input.path.display()),
             "run the same `starling export` again to complete it",
         ));
     };

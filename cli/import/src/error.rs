@@ -30,6 +30,8 @@ pub enum ImportError {
     Read { path: PathBuf, source: io::Error },
     #[error("cannot copy {} to a temporary file in {}: {source}", path.display(), directory.display())]
     Spool { path: PathBuf, directory: PathBuf, source: io::Error },
+    #[error("cannot check the keys for duplicates in a temporary file in {}: {source}", directory.display())]
+    Spill { directory: PathBuf, source: io::Error },
     #[error("{} was changed during the import", path.display())]
     Changed { path: PathBuf },
 }
@@ -42,6 +44,7 @@ impl ImportError {
             Self::Spool { .. } => {
                 Some("set TMPDIR to a writable directory with room for the input; in a container, a volume or /dev/shm")
             }
+            Self::Spill { .. } => Some("set TMPDIR to a writable directory with 24 bytes of room for each record"),
             Self::Changed { .. } => Some("old and new records may be mixed: run the same command again with --restart"),
             Self::Header { .. } | Self::Csv { .. } | Self::Export { .. } | Self::Read { .. } => None,
         }

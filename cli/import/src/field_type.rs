@@ -5,13 +5,11 @@
 use std::fmt;
 use std::str::FromStr;
 
+use jiff::SignedDuration;
 use jiff::civil::DateTime;
-use jiff::fmt::strtime::BrokenDownTime;
-use jiff::fmt::temporal::Pieces;
-use jiff::tz::Offset;
-use jiff::{SignedDuration, Timestamp};
 
 use crate::table::cells;
+use crate::time::{self, TimeFormat};
 
 /// A field or a column with its type, written as `NAME=TYPE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +26,7 @@ pub enum FieldType {
     Number(Option<char>),
     Boolean,
     /// With a format of `strptime`, or else in ISO 8601.
-    Time(Option<String>),
+    Time(Option<TimeFormat>),
 }
 
 /// A value that has the form of its type.
@@ -43,9 +41,9 @@ pub enum Typed {
 }
 
 impl FromStr for TypedField {
-    type Err = &'static str;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<TypedField, &'static str> {
+    fn from_str(text: &str) -> Result<TypedField, String> {
         const EXPECTED: &str = "expected NAME=TYPE, with text, integer, number, number:, (a decimal comma), boolean, time, \
                                 or time:FORMAT such as time:%d/%m/%Y";
         let (name, of_type) = text.split_at(text.find("=time:").or(text.rfind('=')).ok_or(EXPECTED)?);
@@ -58,10 +56,10 @@ impl FromStr for TypedField {
             "boolean" => FieldType::Boolean,
             "time" => FieldType::Time(None),
             other => FieldType::Time(Some(
-                other.strip_prefix("time:").filter(|format| format.contains('%')).ok_or(EXPECTED)?.to_owned(),
+                other.strip_prefix("time:").filter(|format| format.contains('%')).ok_or(EXPECTED)?.parse()?,
             )),
         };
-        if name.is_empty() { Err(EXPECTED) } else { Ok(TypedField { name: name.to_owned(), of_type }) }
+        if name.is_empty() { Err(EXPECTED.to_owned()) } else { Ok(TypedField { name: name.to_owned(), of_type }) }
     }
 }
 
@@ -93,8 +91,8 @@ impl FieldType {
             }
             FieldType::Number(separator) => number(text, separator.unwrap_or('.')).map(Typed::Number),
             FieldType::Boolean => boolean(text).map(Typed::Boolean),
-            FieldType::Time(None) => iso_time(text).and_then(time_text),
-            FieldType::Time(Some(format)) => formatted_time(text, format).and_then(time_text),
+            FieldType::Time(None) => time::read_iso(text).map(Typed::of_time),
+            FieldType::Time(Some(format)) => format.read(text).map(Typed::of_time),
         };
         typed.map_err(|reason| format!("`{name}` {reason}"))
     }
@@ -102,7 +100,11 @@ impl FieldType {
 
 impl Typed {
     pub(crate) fn of_millis(millis: &str) -> Option<Typed> {
-        time_text(Timestamp::from_millisecond(millis.parse().ok()?).ok()?).ok()
+        time::after_epoch(SignedDuration::from_millis(millis.parse().ok()?)).ok().map(Typed::of_time)
+    }
+
+    fn of_time(time: DateTime) -> Typed {
+        Typed::Text(time::sortable(time))
     }
 
     pub(crate) fn json(&self) -> String {
@@ -166,48 +168,6 @@ fn boolean(text: &str) -> Result<bool, &'static str> {
     }
 }
 
-fn iso_time(text: &str) -> Result<Timestamp, &'static str> {
-    const NOT_ISO: &str =
-        "is not a time such as 2026-11-30T10:00:00Z: name its format, as in `time:%d/%m/%Y` or `time:%s`";
-    // Digits alone may be a date or a count of seconds.
-    let pieces = Pieces::parse(text).ok().filter(|_| text.get(4..5) == Some("-")).ok_or(NOT_ISO)?;
-    if pieces.offset().is_none() && pieces.time_zone_annotation().is_some() {
-        return Err(NOT_ISO);
-    }
-    at_offset(pieces.date().to_datetime(pieces.time().unwrap_or_default()), pieces.to_numeric_offset())
-}
-
-fn formatted_time(text: &str, format: &str) -> Result<Timestamp, &'static str> {
-    const UNFIT: &str = "is not a time in the given format";
-    let mut parsed = BrokenDownTime::parse(format, text).map_err(|_| UNFIT)?;
-    if parsed.month().is_some() && parsed.day().is_none() {
-        parsed.set_day(Some(1)).map_err(|_| UNFIT)?;
-    }
-    let time = match parsed.timestamp() {
-        Some(time) => time,
-        None if parsed.offset().is_none() && parsed.iana_time_zone().is_some() => {
-            return Err("names a time zone: write its offset instead");
-        }
-        None => at_offset(parsed.to_datetime().map_err(|_| UNFIT)?, parsed.offset())?,
-    };
-    // `%Y` would read the 26 in `30/11/26` as the year 26.
-    let is_ancient = time < Timestamp::UNIX_EPOCH - SignedDuration::from_hours(24 * 365 * 970);
-    if is_ancient { Err("has a year before 1000: two digits need %y") } else { Ok(time) }
-}
-
-/// A time without an offset is in UTC.
-fn at_offset(time: DateTime, offset: Option<Offset>) -> Result<Timestamp, &'static str> {
-    offset.unwrap_or(Offset::UTC).to_timestamp(time).map_err(|_| OUT_OF_RANGE)
-}
-
-const OUT_OF_RANGE: &str = "is not in the years 1 to 9999";
-
-fn time_text(time: Timestamp) -> Result<Typed, &'static str> {
-    let time = Offset::UTC.to_datetime(time);
-    let text = format!("{}.{:06}Z", time.strftime("%Y-%m-%dT%H:%M:%S"), time.subsec_nanosecond() / 1000);
-    if time.year() < 1 { Err(OUT_OF_RANGE) } else { Ok(Typed::Text(text)) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -234,6 +194,7 @@ mod tests {
             ("number:,", "1,125", "1.125"),
             ("boolean", "TRUE", "true"),
             ("time", "2026-11-30", "2026-11-30T00:00:00.000000Z"),
+            ("time", "9999-12-31", "9999-12-31T00:00:00.000000Z"),
             ("time", "2026-11-30 10:00:05.5+01:00", "2026-11-30T09:00:05.500000Z"),
             ("time", "2026-11-30 10:00:05.000+0000", "2026-11-30T10:00:05.000000Z"),
             ("time:%d/%m/%Y", "1/2/2026", "2026-02-01T00:00:00.000000Z"),

@@ -21,8 +21,6 @@ pub struct ImportFile {
     scan: Scan,
     form: Form,
     selection: Selection,
-    /// A doubt about the backslashes of a CSV file.
-    backslashes: Option<&'static str>,
     fingerprint: Fingerprint,
 }
 
@@ -36,14 +34,14 @@ impl ImportFile {
         let snapshot = Snapshot::of(&input)?;
         let mut scan = Scan::of(&input, options.encoding)?;
         let form = form::find(&scan.excerpt, options);
-        let backslashes = match &form {
+        match &form {
             Ok(Form::Rows(table)) => backslashes::check(&input, &scan, table.separator, options.escape)?,
             // Escaped quotes may be the reason why the names do not fit the first row.
             Err(ImportError::Content { .. }) if options.columns.is_some() => {
                 backslashes::check(&input, &scan, options.separator.unwrap_or(b','), options.escape)?
             }
-            Ok(_) | Err(_) => None,
-        };
+            Ok(_) | Err(_) => {}
+        }
         let fingerprint = Fingerprint::new(&input, snapshot, scan.hash.clone())?;
         // An import can have thousands of files, and only the detection needs their first megabyte.
         scan.excerpt.start = String::new();
@@ -53,7 +51,6 @@ impl ImportFile {
             scan,
             form: form?,
             selection: Selection::new(options),
-            backslashes,
             fingerprint,
         })
     }
@@ -75,14 +72,11 @@ impl ImportFile {
         self.scan.size
     }
 
-    /// A reason why the records may not be what the user expects.
-    pub fn warning(&self) -> Option<&'static str> {
+    /// None unless the file is the output of `aws dynamodb scan` or `query`. Then, whether it ends with a cursor.
+    pub fn has_next_page(&self) -> Option<bool> {
         match self.form {
-            Form::DynamoDb(response) => response.has_next_page.then_some(
-                "DynamoDB may have more items than this file: scan without --max-items, --limit and --no-paginate",
-            ),
-            Form::Rows(_) => self.backslashes,
-            Form::Lines | Form::Objects | Form::Export => None,
+            Form::DynamoDb(response) => Some(response.has_next_page),
+            Form::Lines | Form::Objects | Form::Rows(_) | Form::Export => None,
         }
     }
 
@@ -97,9 +91,14 @@ impl ImportFile {
         manifest::check_count(&self.name, self.scan.filled_lines, expected)
     }
 
-    /// The key of the last row of a CSV file, if that row looks like the total of a spreadsheet.
-    pub fn total_row(&self) -> Option<String> {
-        form::total(&self.scan.excerpt, &self.form)
+    /// Whether the last row of a CSV file looks like the total of a spreadsheet.
+    pub fn has_total_row(&self) -> bool {
+        form::has_total_row(&self.scan.excerpt, &self.form)
+    }
+
+    /// Whether the text ends neither with a line break nor with the end of a JSON value.
+    pub(crate) fn ends_within_line(&self) -> bool {
+        !matches!(self.scan.excerpt.end.last(), None | Some(b'\n' | b'\r' | b'}' | b']'))
     }
 
     /// # Errors

@@ -124,7 +124,7 @@ fn json(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError> {
     let is_array = text.starts_with('[');
     if !is_array && excerpt.is_whole && is_cut(text) == Some(Err(true)) {
         return Err(ImportError::content(
-            format!("{} is not whole: it ends in the middle of a JSON object", options.file),
+            format!("{} is truncated: it ends in the middle of a JSON object", options.file),
             "nothing was imported. Get the whole file",
         ));
     }
@@ -134,7 +134,7 @@ fn json(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError> {
     let last = excerpt.end.trim_ascii_end().last();
     if is_array && last != Some(&b']') {
         return Err(ImportError::content(
-            format!("{} is not whole: its JSON array has no end", options.file),
+            format!("{} is truncated: its JSON array has no end", options.file),
             "nothing was imported. Get the whole file, or add the missing `]`",
         ));
     }
@@ -165,14 +165,12 @@ fn has_more_behind_object(text: &str) -> bool {
     matches!(values.next(), Some(Ok(_))) && first[values.byte_offset()..].trim_start().starts_with([',', '{'])
 }
 
-/// The key in the last row of a CSV file, if that row is the total that spreadsheets put below their records.
-pub fn total(excerpt: &Excerpt, form: &Form) -> Option<String> {
-    let Form::Rows(table) = form else { return None };
+/// Whether the last row of a CSV file is the total that spreadsheets put below their records.
+pub fn has_total_row(excerpt: &Excerpt, form: &Form) -> bool {
+    let Form::Rows(table) = form else { return false };
     let end = String::from_utf8_lossy(&excerpt.end);
-    let last = end
-        .split(['\r', '\n'])
-        .rfind(|line| line.chars().any(|c| c != char::from(table.separator) && !cells::is_blank(c)))?;
-    let row = rows(last, table.separator).pop()?;
-    let key = cells::trim(row.fields.get(table.key_column)?);
-    (table.header.len() > 1 && cells::is_total(key)).then(|| key.to_owned())
+    let is_filled = |line: &&str| line.chars().any(|c| c != char::from(table.separator) && !cells::is_blank(c));
+    let last = end.split(['\r', '\n']).rfind(is_filled).and_then(|line| rows(line, table.separator).pop());
+    let key = last.as_ref().and_then(|row| row.fields.get(table.key_column));
+    table.header.len() > 1 && key.is_some_and(|key| cells::is_total(cells::trim(key)))
 }

@@ -22,7 +22,8 @@ pub struct Input {
 /// Reads the decompressed input from its start, independently of other readers.
 pub type FromStart = Box<dyn Read + Send>;
 
-struct FileReader {
+/// Reads a file independently of other readers.
+pub struct FileReader {
     file: Arc<File>,
     offset: u64,
 }
@@ -63,7 +64,7 @@ impl Input {
         input.read().take(4).read_to_end(&mut magic).map_err(|error| input.read_error(error))?;
         if magic.is_empty() && Compression::of_name(path).is_some() {
             return Err(ImportError::content(
-                format!("{} has 0 bytes, so it is not a whole compressed file", path.display()),
+                format!("{} is truncated: a compressed file cannot have 0 bytes", path.display()),
                 "export or download the file again",
             ));
         }
@@ -71,7 +72,7 @@ impl Input {
     }
 
     pub fn read(&self) -> FromStart {
-        let file = FileReader { file: Arc::clone(&self.file), offset: 0 };
+        let file = FileReader::at(&self.file, 0);
         match self.compression {
             Some(compression) => compression.decoder(file),
             None => Box::new(file),
@@ -84,6 +85,12 @@ impl Input {
 
     pub fn read_error(&self, source: io::Error) -> ImportError {
         ImportError::Read { path: self.path.clone(), source }
+    }
+}
+
+impl FileReader {
+    pub fn at(file: &Arc<File>, offset: u64) -> FileReader {
+        FileReader { file: Arc::clone(file), offset }
     }
 }
 

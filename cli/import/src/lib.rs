@@ -2,8 +2,10 @@
 //!
 //! [`ImportFile::open`] reads the whole input once, to check that it is text (`scan.rs`), and detects how the records are written
 //! (`form.rs`). [`ImportFile::records`] then reads one record after another, with the reader for that format: `table/` for CSV,
-//! `json/`, or `entries.rs` for exports. [`Records`] joins the records of several files, and counts repeated keys.
-//! `field_type.rs` reads typed values, `key.rs` makes the keys, and `order.rs` finds keys that will sort unexpectedly.
+//! `json/`, or `entries.rs` for exports. [`Records`] joins the records of several files.
+//! `field_type.rs` and `time.rs` read typed values, and `key.rs` makes the keys.
+//! [`Check`] reads all records before the first write. It finds malformed records, repeated keys (`duplicates.rs`), and keys
+//! that will sort unexpectedly (`order.rs`).
 //! `items/` turns JSON records into the items of a table, and reads the manifests of DynamoDB's exports.
 //!
 //! A file that can be read in several ways is refused with an [`ImportError`], whose hint names the option of `starling import`
@@ -11,6 +13,7 @@
 //!
 //! Left out on purpose: the cluster, checkpoints, argument parsing and the terminal. They are in the CLI.
 
+mod check;
 mod compression;
 mod duplicates;
 mod entries;
@@ -35,12 +38,14 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod text;
+mod time;
 mod wrong_encoding;
 
 pub use encoding_rs::Encoding;
 
+pub use self::check::{Check, KEPT_MALFORMED, Malformed};
 pub use self::compression::{Compression, Compressor};
-pub use self::duplicates::{Duplicates, REMEMBERED_KEYS};
+pub use self::duplicates::Duplicates;
 pub use self::error::ImportError;
 pub use self::field_type::{FieldType, TypedField};
 pub use self::file::ImportFile;
@@ -54,3 +59,4 @@ pub use self::records::Records;
 pub use self::source::Source;
 pub use self::table::rows::RepeatedHeader;
 pub use self::text::parse_encoding;
+pub use self::time::TimeFormat;

@@ -33,50 +33,78 @@ pub enum Surprise {
     Times,
 }
 
-/// What the keys so far have shown.
+/// What the keys of an import have shown.
 #[derive(Debug, Clone, Default)]
 pub struct Surprises {
     /// The number of records whose key has no `/`.
     pub without_group: u64,
     /// By the position of the field among the key's fields.
     pub of_fields: BTreeMap<usize, Surprise>,
-    /// The first and the previous value of each field. A later value is compared with both.
-    earlier: BTreeMap<usize, [String; 2]>,
-    /// For each field, whether all its values are integers without the encoding of `make_key`.
-    is_plain_integer: Vec<bool>,
+    /// The positions of the fields whose values are all integers without the encoding of `make_key`.
+    pub integers_as_text: Vec<usize>,
 }
 
-impl Surprises {
-    /// The positions of the fields whose values are all integers, and are written as text.
-    pub fn integers_as_text(&self) -> impl Iterator<Item = usize> {
-        self.is_plain_integer.iter().enumerate().filter(|(_, is_integer)| **is_integer).map(|(position, _)| position)
-    }
+#[derive(Default)]
+pub struct KeyOrder {
+    without_group: u64,
+    fields: Vec<Field>,
+}
 
-    pub(crate) fn add(&mut self, content: &Content) {
+/// What the values of one field of the key have shown so far.
+#[derive(Default)]
+struct Field {
+    surprise: Option<Surprise>,
+    /// The first and the previous value. A later value is compared with both.
+    earlier: Option<[String; 2]>,
+    values: u64,
+    unsorted_dates: u64,
+    has_non_integer: bool,
+}
+
+impl KeyOrder {
+    pub fn add(&mut self, content: &Content) {
         self.without_group += u64::from(!content.key.contains(&b'/'));
-        self.is_plain_integer.resize(content.key_fields.len(), true);
-        for (is_integer, value) in self.is_plain_integer.iter_mut().zip(&content.key_fields) {
-            *is_integer &= plain_integer(value).is_some() && decode_integer(value).is_none();
+        self.fields.resize_with(content.key_fields.len(), Field::default);
+        for (field, value) in self.fields.iter_mut().zip(&content.key_fields) {
+            field.has_non_integer =
+                field.has_non_integer || plain_integer(value).is_none() || decode_integer(value).is_some();
         }
         match content.key_fields.as_slice() {
             [] => {}
-            [whole] => whole.split_once('/').into_iter().for_each(|(_, sort_key)| self.add_sorted(0, sort_key)),
+            [whole] => whole.split_once('/').into_iter().for_each(|(_, sort_key)| self.fields[0].add_sorted(sort_key)),
             [group, later @ ..] => {
                 if group.contains('/') {
-                    self.of_fields.insert(0, Surprise::SlashInGroup);
+                    self.fields[0].surprise = Some(Surprise::SlashInGroup);
                 }
-                (1..).zip(later).for_each(|(position, value)| self.add_sorted(position, value));
+                self.fields[1..].iter_mut().zip(later).for_each(|(field, value)| field.add_sorted(value));
             }
         }
     }
 
-    fn add_sorted(&mut self, position: usize, value: &str) {
-        if !self.of_fields.contains_key(&position) {
-            let [first, previous] = self.earlier.entry(position).or_insert_with(|| [value; 2].map(str::to_owned));
-            let found = surprise(first, value).or_else(|| surprise(previous, value));
-            value.clone_into(previous);
-            self.of_fields.extend(found.map(|surprise| (position, surprise)));
+    pub fn surprises(&self) -> Surprises {
+        let fields = || self.fields.iter().enumerate();
+        Surprises {
+            without_group: self.without_group,
+            of_fields: fields().filter_map(|(position, field)| Some((position, field.verdict()?))).collect(),
+            integers_as_text: fields().filter(|(_, field)| !field.has_non_integer).map(|(at, _)| at).collect(),
         }
+    }
+}
+
+impl Field {
+    fn add_sorted(&mut self, value: &str) {
+        self.values += 1;
+        self.unsorted_dates += u64::from(is_unsorted_date(value));
+        if self.surprise.is_none() {
+            let [first, previous] = self.earlier.get_or_insert_with(|| [value; 2].map(str::to_owned));
+            self.surprise = surprise(first, value).or_else(|| surprise(previous, value));
+            value.clone_into(previous);
+        }
+    }
+
+    /// A field has dates if more than a tenth of its values are dates. A few random ids, such as `12dec34f`, only look so.
+    fn verdict(&self) -> Option<Surprise> {
+        if self.unsorted_dates * 10 > self.values { Some(Surprise::Dates) } else { self.surprise }
     }
 }
 
@@ -84,7 +112,7 @@ fn surprise(first: &str, value: &str) -> Option<Surprise> {
     if decode_integer(first).is_some() && decode_integer(value).is_some() {
         return None;
     }
-    if is_unsorted_date(value) || (first != value && is_month_name(first) && is_month_name(value)) {
+    if first != value && is_month_name(first) && is_month_name(value) {
         return Some(Surprise::Dates);
     }
     if let (Some(first), Some(value)) = (time_form(first), time_form(value)) {
@@ -93,7 +121,8 @@ fn surprise(first: &str, value: &str) -> Option<Surprise> {
     let is_negative = value.strip_prefix('-').and_then(whole_digits).is_some();
     let differs = match (whole_digits(first), whole_digits(value)) {
         (Some(first), Some(value)) => first != value,
-        _ => runs(first).map(|(text, _)| text).eq(runs(value).map(|(text, _)| text)) && !runs(first).eq(runs(value)),
+        // Ids of a fixed width, such as hashes, share their letters by chance.
+        _ => first.len() != value.len() && shape(first).eq(shape(value)),
     };
     let begins_with_year = runs(value).next() == Some(("", 4)) && runs(value).count() >= 3;
     (is_negative || differs).then_some(if begins_with_year { Surprise::Dates } else { Surprise::Numbers })
@@ -114,6 +143,11 @@ fn runs(mut rest: &str) -> impl Iterator<Item = (&str, usize)> {
         rest = &digits[length..];
         (text.len() + length > 0).then_some((text, length))
     })
+}
+
+/// Each run of digits, as the text before it and whether it has any digits.
+fn shape(text: &str) -> impl Iterator<Item = (&str, bool)> {
+    runs(text).map(|(before, digits)| (before, digits > 0))
 }
 
 /// The length and the offset of a time in ISO 8601. Only times with the same form sort as text.
@@ -148,6 +182,12 @@ mod tests {
     use crate::field_type::Typed;
     use crate::key::KeyForm;
 
+    fn verdict(values: &[&str]) -> Option<Surprise> {
+        let mut field = Field::default();
+        values.iter().for_each(|value| field.add_sorted(value));
+        field.verdict()
+    }
+
     #[test]
     fn values_whose_text_sorts_in_another_order_are_found() {
         for (first, value, expected) in [
@@ -166,25 +206,31 @@ mod tests {
             ("2026-11-30T10:00:05Z", "2026-11-30T10:00:05.5Z", Surprise::Times),
             ("2026-10-25T02:30:00+02:00", "2026-10-25T02:10:00+01:00", Surprise::Times),
         ] {
-            assert_eq!(surprise(first, value), Some(expected), "{first} {value}");
+            assert_eq!(verdict(&[first, value]), Some(expected), "{first} {value}");
         }
     }
 
     #[test]
     fn numbers_are_found_after_a_first_value_that_is_none() {
-        let mut surprises = Surprises::default();
-        ["x", "9", "10"].into_iter().for_each(|value| surprises.add_sorted(1, value));
-        assert_eq!(surprises.of_fields[&1], Surprise::Numbers);
+        assert_eq!(verdict(&["x", "9", "10"]), Some(Surprise::Numbers));
+    }
+
+    #[test]
+    fn random_ids_are_neither_numbers_nor_dates() {
+        let hashes = (0..50_000_u32).map(|number| xxhash_rust::xxh3::xxh3_64(&number.to_le_bytes()) as u32);
+        let ids: Vec<String> = hashes.map(|hash| format!("{hash:08x}")).collect();
+        assert!(ids.iter().any(|id| is_unsorted_date(id)));
+        assert_eq!(verdict(&Vec::from_iter(ids.iter().map(String::as_str))), None);
     }
 
     #[test]
     fn an_untyped_part_is_noted_only_if_all_its_values_are_integers() {
-        let mut surprises = Surprises::default();
+        let mut order = KeyOrder::default();
         for parts in [["7", "1", "2"], ["8", "x", "3"]] {
             let key = KeyForm::Parts.key(parts.into_iter().map(|part| Ok(("f", Typed::Text(part.to_owned())))));
-            surprises.add(&Content::of_fields(key.unwrap(), bytes::Bytes::new()));
+            order.add(&Content::of_fields(key.unwrap(), bytes::Bytes::new()));
         }
-        assert_eq!(Vec::from_iter(surprises.integers_as_text()), [0, 2]);
+        assert_eq!(order.surprises().integers_as_text, [0, 2]);
     }
 
     #[test]
@@ -196,9 +242,10 @@ mod tests {
             ("2026-11-30", "2026-12-15"),
             ("2026-11-30 10:00:05", "2026-12-15 09:00:00"),
             ("ann", "bob"),
+            ("ann", "ann2"),
             ("3f2a9c1e-77b0-4c1d", "a81b03d2-1e4f-49aa"),
         ] {
-            assert_eq!(surprise(first, value), None, "{first} {value}");
+            assert_eq!(verdict(&[first, value]), None, "{first} {value}");
         }
     }
 }

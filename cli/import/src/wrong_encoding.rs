@@ -50,7 +50,7 @@ pub fn unassigned(text: &[u8], encoding: &'static Encoding) -> Option<usize> {
 /// A last byte that begins a character may also be a letter of another encoding.
 pub fn or_truncated(malformed: &ImportError) -> ImportError {
     ImportError::content(
-        format!("{malformed}, or the file is not whole: it ends in the middle of a character"),
+        format!("{malformed}, or the file is truncated: it ends in the middle of a character"),
         format!("if the file is truncated, get the whole file. Otherwise: {}", malformed.hint().unwrap_or_default()),
     )
 }

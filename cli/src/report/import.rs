@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use starling_admin::blob::Blob;
 use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{count, latency, plural, size};
-use starling_import::{Duplicates, REMEMBERED_KEYS};
+use starling_import::Duplicates;
 
 use crate::output::{Kind, Page, Report, Tone, shortened};
 
@@ -135,7 +135,7 @@ pub struct DuplicateKeys {
     pub first_duplicate_file: Option<String>,
     /// The line of the first such record, or `null`.
     pub first_duplicate_line: Option<u64>,
-    /// The file has too many keys to compare them all, so `duplicates` is a lower bound.
+    /// Always `false`, because all keys are compared.
     pub may_have_more_duplicates: bool,
 }
 
@@ -178,12 +178,12 @@ impl RecordFailure {
 }
 
 impl From<Duplicates> for DuplicateKeys {
-    fn from(Duplicates { records, first_file, first_line, is_lower_bound }: Duplicates) -> DuplicateKeys {
+    fn from(Duplicates { records, first_file, first_line }: Duplicates) -> DuplicateKeys {
         DuplicateKeys {
             duplicates: records,
             first_duplicate_file: first_file,
             first_duplicate_line: first_line,
-            may_have_more_duplicates: is_lower_bound,
+            may_have_more_duplicates: false,
         }
     }
 }
@@ -191,15 +191,9 @@ impl From<Duplicates> for DuplicateKeys {
 impl DuplicateKeys {
     fn show(&self, page: &mut Page) {
         if let Some(line) = self.first_duplicate_line {
-            let (records, line) =
-                (plural(self.duplicates, "record"), line_of(self.first_duplicate_file.as_deref(), line));
-            page.labelled("note:", Tone::Warn, format!(
-                "the input has {records} with the key of an earlier record, the first on {line}. Records that share a \
-                 key are lost or become siblings: add a further --key to keep them apart"
-            ));
-        }
-        if self.may_have_more_duplicates {
-            page.prose(format!("only the first {} keys were fully checked for duplicates", count(REMEMBERED_KEYS)));
+            let records = plural(self.duplicates, "record");
+            let line = line_of(self.first_duplicate_file.as_deref(), line);
+            page.prose(format!("the input has {records} with the key of an earlier record, the first on {line}"));
         }
     }
 }
@@ -256,7 +250,7 @@ fn rate(elapsed_ms: u64, per_second: u64) -> String {
 }
 
 /// `line 7`, or `line 7 of b.csv`.
-fn line_of(file: Option<&str>, line: u64) -> String {
+pub fn line_of(file: Option<&str>, line: u64) -> String {
     let file = file.map(|file| format!(" of {}", Blob(file.to_owned().into()).line())).unwrap_or_default();
     format!("line {}{file}", count(line))
 }

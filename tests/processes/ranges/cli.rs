@@ -65,10 +65,9 @@ async fn the_other_commands_serve_both_ordered_types() {
             assert_eq!(cli.text(&format!("range {into} a --type {new}")), expected, "from {source}");
         }
     }
-    for (flags, warns) in [("--type ordered", true), ("--type ordered --key at --dry-run", false), ("--dry-run", false)]
-    {
-        let notes = cli.run(0, &format!("import loose ~/rows.jsonl --key device {flags}")).stderr;
-        assert_eq!(notes.contains("1 record without a `/`"), warns, "{flags}: {notes}");
+    for (flags, code) in [("--type ordered", 1), ("--type ordered --key at --dry-run", 0), ("--dry-run", 0)] {
+        let notes = cli.run(code, &format!("import loose ~/rows.jsonl --key device {flags}")).stderr;
+        assert_eq!(notes.contains("1 record without a `/`"), code == 1, "{flags}: {notes}");
     }
     cli.run(2, "import wrong ~/default.jsonl --type ordered-strict");
     cli.run(2, "import wrong ~/ordered.jsonl");

@@ -112,22 +112,26 @@ async fn the_context_of_an_entry_lets_only_one_worker_claim_a_job() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_import_warns_of_a_surprising_order_and_types_repair_it() {
+async fn an_import_refuses_a_surprising_order_and_types_repair_it() {
     let (_cluster, cli) = Cli::with_nodes(1).await;
     let file = cli
         .0
         .file("albums.csv", "band,n,at,price\nAC/DC,9,30/11/2026,9.5\nAC/DC,10,15/12/2026,10\nAC,1,01/01/2026,2\n");
-    let import = |options: &str| {
+    let import = |code: i32, options: &str| {
         let line = format!("import albums {file} --type ordered --key band {options}");
         let output = cli.0.run(&Vec::from_iter(line.split(' ')));
-        assert_eq!(output.code, Some(0), "{}", output.stderr);
+        assert_eq!(output.code, Some(code), "{}", output.stderr);
         output.stderr
     };
-    let warnings = import("--key n --key at --dry-run");
-    for advice in ["--parts", "n=integer", "at=time:"] {
-        assert!(warnings.contains(advice), "{warnings}");
+    let refusal = import(1, "--key n --key at");
+    for advice in ["--parts", "n=integer", "at=time:", "--allow key-order`"] {
+        assert!(refusal.contains(advice), "{refusal}");
     }
-    assert_eq!(import("--key at --field at=time:%d/%m/%Y --field price=number"), "");
+    assert_eq!(cli.text(0, "keys albums --type ordered"), "");
+    for choice in ["--allow key-order", "--field n=text"] {
+        assert_eq!(import(0, &format!("--key n --dry-run {choice}")), "");
+    }
+    assert_eq!(import(0, "--key at --field at=time:%d/%m/%Y --field price=number"), "");
     let newest = cli.json(0, "range albums AC/DC --parts --reverse");
     assert_eq!(
         (&newest["count"], text(&newest["entries"][0]["key"]["utf8"])),

@@ -67,7 +67,8 @@ async fn an_import_reports_malformed_items_and_replaces_items_only_on_request() 
     let (client, starling) = (cluster.client().await, Starling::of(&cluster));
     create_table(&client, "orders", &KEY).await;
     let first = starling.file("first.json", &lines(&[order(1, "figs"), json!({ "user": { "S": "no sort key" } })]));
-    assert_eq!(starling.json(1, &["import", "orders", &first, "--type=tables"])["failures"][0]["line"], 2);
+    let report = starling.json(1, &["import", "orders", &first, "--type=tables", "--allow=malformed"]);
+    assert_eq!(report["failures"][0]["line"], 2);
 
     let second = starling.file("second.json", &lines(&[order(1, "plums")]));
     assert_eq!(starling.json(0, &["import", "orders", &second, "--type=tables"])["kept"], 1);

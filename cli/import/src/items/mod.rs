@@ -46,6 +46,10 @@ pub fn form(excerpt: &Excerpt, file: &str) -> Result<Form, ImportError> {
     if start.starts_with(br#"{"Metadata":"#) || start.starts_with(br#"{"Keys":"#) {
         return Err(incremental_refused(file));
     }
+    if dynamodb::is_truncated(excerpt) {
+        let message = format!("{file} is truncated: it ends in the middle of the output of `aws dynamodb scan`");
+        return Err(ImportError::content(message, "nothing was imported. Get the whole file"));
+    }
     dynamodb::response(excerpt).map(Form::DynamoDb).ok_or_else(|| {
         ImportError::content(
             format!(r#"{file} does not begin with an item, such as {{"Item":{{"id":{{"S":"a"}}}}}}"#),

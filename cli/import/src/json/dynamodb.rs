@@ -17,16 +17,34 @@ pub struct Response {
     pub has_next_page: bool,
 }
 
+type Fields = HashMap<String, Option<IgnoredAny>>;
+
 /// The fields may have any order. An object with any other field is an ordinary record.
 pub fn response(excerpt: &Excerpt) -> Option<Response> {
-    let parse = |parts: &[&[u8]]| serde_json::from_slice::<HashMap<String, Option<IgnoredAny>>>(&parts.concat()).ok();
-    let (start, end) = (compact(excerpt.start.as_bytes()), &excerpt.end);
-    let mut fields = parse(&[&start[..memmem::find(&start, ITEMS)?], ITEMS, b"]}"])?;
-    // Try each `]` from the end, because the last `]` may be inside a string of the cursor.
-    fields.extend(memchr::memrchr_iter(b']', end).find_map(|at| parse(&[b"{", ITEMS, &end[at..]]))?);
+    let mut fields = fields_before_items(excerpt)?;
+    fields.extend(fields_after_items(excerpt)?);
     fields.remove("Items");
     let is_known = |name: &String| STATISTICS.iter().chain(&CURSORS).any(|known| known == name);
     let has = |name: &str| matches!(fields.get(name), Some(Some(_)));
     (has("Count") && has("ScannedCount") && fields.keys().all(is_known))
         .then(|| Response { has_next_page: CURSORS.into_iter().any(has) })
+}
+
+/// Whether the file begins like a response, but does not end like a response.
+pub fn is_truncated(excerpt: &Excerpt) -> bool {
+    fields_before_items(excerpt).is_some() && fields_after_items(excerpt).is_none()
+}
+
+fn fields_before_items(excerpt: &Excerpt) -> Option<Fields> {
+    let start = compact(excerpt.start.as_bytes());
+    parse(&[&start[..memmem::find(&start, ITEMS)?], ITEMS, b"]}"])
+}
+
+/// Tries each `]` from the end, because the last `]` may be inside a string of the cursor.
+fn fields_after_items(Excerpt { end, .. }: &Excerpt) -> Option<Fields> {
+    memchr::memrchr_iter(b']', end).find_map(|at| parse(&[b"{", ITEMS, &end[at..]]))
+}
+
+fn parse(parts: &[&[u8]]) -> Option<Fields> {
+    serde_json::from_slice(&parts.concat()).ok()
 }

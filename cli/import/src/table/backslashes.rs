@@ -18,9 +18,10 @@ use crate::text::Text;
 
 /// Stands for a quote after a backslash. [`check`] refuses a file that has this pair already.
 const MASK: u8 = 0;
-const MAY_BE_ESCAPED: &str = "backslashes are stored as they are: if the file is from cqlsh, use --escape backslash";
-const MAY_BE_ESCAPED_TWICE: &str =
-    "some values keep backslashes: if the file is from cqlsh on Python 3.10 or later, use --escape cqlsh";
+const ESCAPED_ONCE: &str =
+    "nothing was imported. Use --escape backslash to decode the escapes, or --escape none to keep the backslashes";
+const ESCAPED_TWICE: &str = "nothing was imported. Use --escape cqlsh if the file is from cqlsh on Python 3.10 or later, \
+                             --escape backslash if it is escaped once, or --escape none to keep the backslashes";
 /// The bytes that follow a backslash in cqlsh's text.
 const TEXT_ESCAPES: &[u8] = br"\nrtx";
 
@@ -82,25 +83,19 @@ fn escaped_character(after: &[u8]) -> Option<(char, usize)> {
     }
 }
 
-/// Reads the whole input if it has a backslash. Returns a warning if stored values may still have escapes.
+/// Reads the whole input if it has a backslash.
 ///
 /// # Errors
-/// The file seems to escape its quotes, and `--escape` is not given. Or `--escape` does not fit the file.
-pub fn check(
-    input: &Input,
-    scan: &Scan,
-    separator: u8,
-    escape: Option<Escape>,
-) -> Result<Option<&'static str>, ImportError> {
+/// The file seems to have escapes, and `--escape` is not given. Or `--escape` does not fit the file.
+pub fn check(input: &Input, scan: &Scan, separator: u8, escape: Option<Escape>) -> Result<(), ImportError> {
     if !scan.has_backslash || escape == Some(Escape::None) {
-        return Ok(None);
+        return Ok(());
     }
     let bytes = || BufReader::new(Text::new(input.read(), scan.encoding)).bytes();
-    let (path, reading) = (input.path.display(), |error| input.read_error(error));
+    let path = input.path.display();
+    let reading = |error| input.read_error(error);
     let escaped = escaped_bytes(bytes()).map_err(reading)?;
     let escaped_once = line_escaped_once(bytes(), separator).map_err(reading)?;
-    let (style, warning) =
-        if escaped_once.is_some() { ("backslash", MAY_BE_ESCAPED) } else { ("cqlsh", MAY_BE_ESCAPED_TWICE) };
     match (escape, escaped_once) {
         (Some(_), _) if escaped.contains(&MASK) => Err(ImportError::content(
             format!("{path} has a zero byte after a backslash"),
@@ -110,21 +105,17 @@ pub fn check(
             format!("line {line} of {path} is escaped only once, as by a cqlsh on Python 3.9 or older"),
             "nothing was imported. Use --escape backslash",
         )),
-        (Some(Escape::Backslash), None) => Ok(escaped.contains(&b'\\').then_some(warning)),
-        (Some(_), _) => Ok(None),
-        (None, _) => match line_with_escaped_quote(bytes(), separator).map_err(reading)? {
-            // Files with tabs often have no quoting at all.
-            Some(_) if separator == b'\t' => Ok(Some(warning)),
-            Some(line) => Err(ImportError::content(
-                format!("line {line} of {path} seems to escape a quote with a backslash"),
-                format!(
-                    "nothing was imported. Use --escape {style} if the file is from cqlsh, or --escape none to keep the backslashes"
-                ),
-            )),
-            None => {
-                Ok((!escaped.is_empty() && escaped.iter().all(|byte| TEXT_ESCAPES.contains(byte))).then_some(warning))
-            }
-        },
+        (Some(_), _) => Ok(()),
+        (None, _) => {
+            let message = match line_with_escaped_quote(bytes(), separator).map_err(reading)? {
+                Some(line) => format!("line {line} of {path} seems to escape a quote with a backslash"),
+                None if !escaped.is_empty() && escaped.iter().all(|byte| TEXT_ESCAPES.contains(byte)) => {
+                    format!("each backslash in {path} may begin an escape, such as that of a line break")
+                }
+                None => return Ok(()),
+            };
+            Err(ImportError::content(message, if escaped_once.is_some() { ESCAPED_ONCE } else { ESCAPED_TWICE }))
+        }
     }
 }
 

@@ -81,7 +81,7 @@ fn the_items_of_a_dynamodb_scan_are_its_records() {
     let expected = [r#"a={"id":{"S":"a"},"l":{"L":[]}}"#, r#"2={"id":{"N":"2"}}"#];
     assert_eq!(read(format!("{first}{last}"), key("id")), expected.repeat(2));
     assert!(refusal(&last, key("key")).ends_with("there are id"));
-    assert_eq!([first, last].map(|text| open(text, key("id")).unwrap().warning().is_some()), [true, false]);
+    assert_eq!([first, last].map(|text| open(text, key("id")).unwrap().has_next_page()), [Some(true), Some(false)]);
     assert_eq!(read(page(r#""id": 7"#), pair("id", "Count")), ["7=2"], "an ordinary record");
 }
 
@@ -91,7 +91,7 @@ fn the_fields_of_a_dynamodb_scan_may_be_sorted() {
         let start = r#"{"ConsumedCapacity": null, "Count": 1, "Items": [{"id": {"S": "a"}}],"#;
         let text = [start, cursor, r#""ScannedCount": 1}"#].concat();
         assert_eq!(read(&text, key("id")), [r#"a={"id":{"S":"a"}}"#]);
-        assert_eq!(open(text, key("id")).unwrap().warning().is_none(), cursor.is_empty());
+        assert_eq!(open(text, key("id")).unwrap().has_next_page(), Some(!cursor.is_empty()));
     }
 }
 
@@ -130,8 +130,7 @@ fn the_named_option_restores_the_text_that_cqlsh_has_escaped() {
         for (text, escape, hint) in
             [(&twice, Escape::Cqlsh, "--escape cqlsh"), (&once, Escape::Backslash, "--escape backslash")]
         {
-            assert!(open(text, with(None)).unwrap().warning().unwrap().ends_with(hint), "{text}");
-            assert_eq!(open(text, with(Some(escape))).unwrap().warning(), None);
+            assert!(refusal(text, with(None)).contains(&format!("Use {hint}")), "{text}");
             assert_eq!(read(text, with(Some(escape))), [format!("a={original}")]);
         }
         assert!(refusal(&once, with(Some(Escape::Cqlsh))).ends_with("--escape backslash"), "{once}");
@@ -150,7 +149,7 @@ fn only_a_finished_compressor_leaves_a_readable_file() {
         first.finish().unwrap();
         drop(second);
         assert_eq!(read(finished, pair("id", "v")), ["a=1"]);
-        assert!(refusal(dropped, key("id")).contains("decompression failed"));
+        assert!(refusal(dropped, key("id")).contains("the file is truncated"));
     }
 }
 
@@ -160,8 +159,8 @@ fn other_backslashes_are_data() {
         assert_eq!(read(format!("id,v\na,{cell}\nb,5\""), pair("id", "v")), [&format!("a={value}"), "b=5\""]);
     }
     assert_eq!(read("id,v\na,3\\\"", ReadOptions { escape: Some(Escape::None), ..pair("id", "v") }), ["a=3\\\""]);
-    let warns = |cell: &str| open(format!("id,v\na,{cell}"), key("id")).unwrap().warning().is_some();
-    assert!(warns(r"a\\nb") && !warns(r"\\server\share"));
+    let is_refused = |cell: &str| open(format!("id,v\na,{cell}"), key("id")).is_err();
+    assert!(is_refused(r"a\\nb") && !is_refused(r"\\server\share"));
 }
 
 #[test]
@@ -208,7 +207,7 @@ fn a_truncated_file_is_blamed_for_its_end() {
         [&b"{\n \"Items\": [\n  {\"id\": {\"N\": \"1\"}},\n  {\"id\""[..], b"{\"id\":1,", b"id\nZo\xc3\xab\nZo\xc3"]
     {
         let refused = refusal(text, key("id"));
-        assert!(refused.contains("is not whole: it ends in the middle"), "{refused}");
+        assert!(refused.contains("is truncated: it ends in the middle"), "{refused}");
     }
     assert!(read("{\"id\":1}\n{\"id\":2,\"a", key("id"))[1].contains("truncated"));
 }

@@ -1,6 +1,6 @@
 //! The format, the separator and the header are detected.
 
-use crate::form::{Form, find, total};
+use crate::form::{Form, find, has_total_row};
 use crate::options::{ReadOptions, RecordFormat};
 use crate::scan::Excerpt;
 use crate::table::Table;
@@ -140,11 +140,11 @@ fn printed_tables_and_web_pages_are_no_csv() {
 fn a_total_below_the_records_is_found() {
     let total = |text: &str| {
         let excerpt = excerpt(text);
-        total(&excerpt, &find(&excerpt, options("f.csv")).unwrap())
+        has_total_row(&excerpt, &find(&excerpt, options("f.csv")).unwrap())
     };
-    assert_eq!(total("id;n\n1;2\nTotal;2\n;;\n\n").as_deref(), Some("Total"));
+    assert!(total("id;n\n1;2\nTotal;2\n;;\n\n"));
     for text in ["id;n\n1;Total\n", "id\ntotal\n", "id;n\nTotal;2\n1;2", "id;n\n"] {
-        assert_eq!(total(text), None, "{text}");
+        assert!(!total(text), "{text}");
     }
 }
 
@@ -206,7 +206,7 @@ fn a_csv_file_that_is_named_like_json_is_refused_whole() {
 #[test]
 fn half_an_array_is_refused() {
     let (message, _) = refusal("[{\"id\":1},\n{\"id\":2}", options("f.json"));
-    assert_eq!(message, "f.json is not whole: its JSON array has no end");
+    assert_eq!(message, "f.json is truncated: its JSON array has no end");
 }
 
 #[test]

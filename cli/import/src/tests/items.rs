@@ -51,6 +51,7 @@ fn other_formats_are_refused_by_name() {
         ("data", r#"$ion_1_0 {Item:{id:"a"}}"#, "Amazon Ion"),
         ("data", r#"{"Metadata":{},"Keys":{"id":{"S":"a"}}}"#, "incremental export"),
         ("data", "id,n\na,1\n", "does not begin with an item"),
+        ("data", r#"{"Items": [{"id": {"S": "a"}}, {"id""#, "is truncated"),
         ("data.partial", "", "unfinished export"),
     ] {
         assert!(read(file, text).unwrap_err().to_string().contains(expected), "{text}");

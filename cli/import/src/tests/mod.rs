@@ -1,5 +1,6 @@
 //! Tests that pass the text of a file through several modules.
 
+mod checks;
 mod databases;
 mod detection;
 mod headerless;

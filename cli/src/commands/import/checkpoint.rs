@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::report::import::RecordFailure;
 
 /// An import ends after this many failed records. It is also the most failures that are kept or listed.
-pub const MOST_FAILED: usize = 1000;
+pub const MOST_FAILED: usize = starling_import::KEPT_MALFORMED;
 
 /// All records up to `done` are finished. Failed records are kept for the report, and for a retry if that may help.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Opens and checks all files of an import, before anything is written.
+//! Opens all files of an import, and checks that they fit its options and its bucket.
 
 use std::sync::Arc;
 
@@ -44,6 +44,10 @@ impl Files {
             })
         });
         files.collect::<Result<_, _>>().map(Files)
+    }
+
+    pub fn all(&self) -> &[ImportFile] {
+        &self.0
     }
 
     pub fn first(&self) -> &ImportFile {
@@ -188,11 +192,5 @@ fn warn_about(input: &ImportFile, out: &Out) {
             "the export in {file} may be incomplete, because members of its cluster were unreachable. It can lack keys, and \
              have old values or deleted keys. Export again when these members are back"
         ));
-    }
-    if let Some(key) = input.total_row() {
-        out.warn(format!("the last row of {file} seems to be a total: if it is no record, delete the key `{key}`"));
-    }
-    if let Some(warning) = input.warning() {
-        out.warn(format!("{file}: {warning}"));
     }
 }

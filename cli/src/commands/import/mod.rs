@@ -1,20 +1,20 @@
 //! `starling import`: writes the records of files into a bucket, in parallel and resumably.
 //!
-//! `files.rs` checks all files before anything is written.
-//! `starling-import` parses them, on a thread of its own (`reader.rs`). In `pipeline.rs` each record becomes a job (`job.rs`).
+//! `files.rs` opens all files, and `check.rs` reads all their records, before anything is written.
+//! `starling-import` then parses them again, on a thread of its own (`reader.rs`). In `pipeline.rs` each record becomes a job (`job.rs`).
 //! The client runs thousands of jobs at once, and combines their requests into bulk calls. It runs the jobs of one key in the
 //! order of the file. The results are counted (`counts.rs`) and advance the checkpoint (`checkpoint.rs`), which is saved in a file
 //! (`state.rs`). An interrupted import reads the records up to the checkpoint back, and writes only those that are gone.
 //!
 //! The request id of a record is a hash of its bucket, key and value. So a record that is sent again makes no sibling.
 //!
-//! `--verify` uses the same path, but its jobs only read and compare, and it saves no checkpoint. `--dry-run` only reads
-//! the file (`dry_run.rs`).
+//! `--verify` uses the same path, but its jobs only read and compare, and it saves no checkpoint. `--dry-run` only
+//! checks the files.
 
+mod check;
 mod checkpoint;
 mod clock;
 mod counts;
-mod dry_run;
 mod files;
 mod job;
 mod last_values;
@@ -23,11 +23,10 @@ mod pipeline;
 pub(super) mod progress;
 mod reader;
 mod regions;
-mod siblings;
 mod state;
 
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -42,6 +41,7 @@ use starling_dynamodb::table::KeySchema;
 use starling_import::{Encoding, Escape, RecordFormat, TypedField, parse_encoding};
 
 use crate::args::{BucketArg, Global, Sloppy, Ttl, WriteQuorum, parse_duration, parse_ttl};
+use crate::commands::import::check::Allowance;
 use crate::commands::import::files::Files;
 use crate::commands::import::pipeline::Import;
 use crate::commands::other_types;
@@ -73,7 +73,11 @@ and repeated headers are skipped. A value like =\"007\" is stored as 007.
 
 --key names the field with the key, which is text or a number. Without a type, numbers are kept as written, so 7 and 7.0 are two keys. In a CSV \
 file, spaces around the key do not belong to it, and upper and lower case may differ in the header. Several --key are joined with /. \
-In JSON, a.b names the field b in the field a. The report counts the records that repeat a key.
+In JSON, a.b names the field b in the field a.
+
+All records are checked before the first write. The import is refused if a record is malformed, a key is repeated, the last row \
+is a total, or the keys of an ordered bucket would not sort by their value. The error names the option that settles each finding. \
+With --allow malformed, the other records are imported, and the exit code is 1.
 
 --field gives a column a type, so that an index can compare its values as numbers or times. A time is ISO 8601 or has a format \
 such as time:%d/%m/%Y, and is in UTC unless it has an offset. A decimal comma needs `number:,`. An empty cell becomes null. With \
@@ -87,7 +91,7 @@ Excel leaves out empty columns at the end of some rows. Rows that are shorter or
 value that lacks its quotes looks the same. In the sheet, delete notes beside the table, and add a last column that has a name \
 and a value in each row.
 
-Several JSON or CSV files are checked first, and then imported in the given order. gzip and zstd are decompressed. \
+Several JSON or CSV files are imported in the given order. gzip and zstd are decompressed. \
 A pipe is first copied to a temporary file in TMPDIR.
 
 An export is restored with all siblings and expiry times. Values that are still there do not change. Expired values are left \
@@ -185,7 +189,10 @@ pub struct ImportArgs {
     pr: Level,
     #[command(flatten)]
     sloppy: Sloppy,
-    /// Import an export that says that it may be incomplete
+    /// Import in spite of these findings of the check, separated by commas
+    #[arg(long, value_name = "FINDINGS", value_delimiter = ',')]
+    allow: Vec<Allowance>,
+    /// Import an export that may be incomplete, or a DynamoDB scan without its last page
     #[arg(long)]
     allow_incomplete: bool,
     /// The longest time for each read and each write, with retries
@@ -195,9 +202,12 @@ pub struct ImportArgs {
 
 impl ImportArgs {
     fn has_parts(&self) -> bool {
-        // The names of columns match in any case.
-        let is_in_key = |field: &TypedField| self.key.iter().any(|key| key.to_lowercase() == field.name.to_lowercase());
-        self.parts || (self.bucket.name().properties().has_ranges() && self.types.iter().any(is_in_key))
+        self.parts || (self.bucket.name().properties().has_ranges() && self.key.iter().any(|key| self.has_type(key)))
+    }
+
+    /// The names of columns match in any case.
+    fn has_type(&self, name: &str) -> bool {
+        self.types.iter().any(|field| field.name.to_lowercase() == name.to_lowercase())
     }
 }
 
@@ -218,11 +228,12 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     }
     let files = files?;
     files.warn(out);
-    if Path::new(bucket.as_str()).is_file() {
-        out.warn(format!("{} is taken as the bucket, and the file of that name is not imported", bucket.label()));
-    }
+    let check = check::read(&files, out)?;
     if args.dry_run {
-        return dry_run::run(&files, &args, out);
+        return check::dry_run(&check, &files, &args, out);
+    }
+    if !args.verify {
+        check::refuse_findings(&check, &files, &args)?;
     }
     // An export is always the only file.
     let (input, format) = (files.first(), files.first().format());
@@ -234,14 +245,14 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     }
     let overwrites = session.layout().rules(&bucket).mode == SiblingMode::LastWriteWins;
     if format == RecordFormat::Export && overwrites && !args.verify {
-        siblings::refuse_any(input.records()?, input.name(), &bucket)?;
+        check::refuse_siblings(&check, input.name(), &bucket)?;
     }
     // Exported values have expiry times, and strict writes have dates.
     let has_times = format == RecordFormat::Export || bucket.properties().dates_requests();
     let clock = if has_times { clock::read(global, out).await? } else { ClusterClock::local() };
     let writes_copies = format == RecordFormat::Export && bucket.properties().is_linked && !args.verify;
     let has_linked_counters = writes_copies && regions::prepare(&bucket, global, out).await?;
-    let import = Import::begin(&args, files.clone(), &session, out)?;
+    let import = Import::begin(&args, files.clone(), check.duplicates, &session, out)?;
     let code = import.run(&args, &session, clock, out).await?;
     if has_linked_counters && code == ExitCode::SUCCESS {
         regions::check_counters(input.records()?, &bucket, &session, global).await?;

@@ -11,14 +11,13 @@ use starling_admin::bucket_names::NamedBucket;
 use starling_admin::clock::ClusterClock;
 use starling_admin::units::millis;
 use starling_client::Many;
-use starling_import::{Duplicates, RecordFormat, RepeatedHeader, Surprises};
+use starling_import::{Duplicates, RecordFormat};
 use tokio::time::MissedTickBehavior;
 
 use crate::commands::import::checkpoint::{Checkpoint, MOST_FAILED};
 use crate::commands::import::counts::Counts;
 use crate::commands::import::files::Files;
 use crate::commands::import::job::{Job, Outcome, RecordResult, Worker};
-use crate::commands::import::order::warn_about_order;
 use crate::commands::import::progress::{Position, Progress, REDRAW_EVERY};
 use crate::commands::import::state::{Options, StateFile};
 use crate::commands::import::{ImportArgs, reader, reading_options};
@@ -52,9 +51,7 @@ pub struct Import {
     /// A record was left unfinished. The checkpoint does not show that for a record of an earlier run.
     has_gaps: bool,
     counts: Counts,
-    repeated_headers: Vec<RepeatedHeader>,
     duplicates: Duplicates,
-    surprises: Surprises,
     end: End,
     interrupted: bool,
     /// The run ends after this many records in a row without an answer.
@@ -64,7 +61,13 @@ pub struct Import {
 }
 
 impl Import {
-    pub fn begin(args: &ImportArgs, files: Files, session: &Session, out: &Out) -> Result<Import, Failure> {
+    pub fn begin(
+        args: &ImportArgs,
+        files: Files,
+        duplicates: Duplicates,
+        session: &Session,
+        out: &Out,
+    ) -> Result<Import, Failure> {
         let (state, checkpoint) = match args.verify {
             true => (None, Checkpoint::default()),
             false => {
@@ -95,9 +98,7 @@ impl Import {
             checkpoint,
             has_gaps: false,
             counts,
-            repeated_headers: Vec::new(),
-            duplicates: Duplicates::default(),
-            surprises: Surprises::default(),
+            duplicates,
             end: End::Early,
             interrupted: false,
             most_unanswered,
@@ -115,8 +116,6 @@ impl Import {
     ) -> Result<ExitCode, Failure> {
         let halted = self.work(args, session, clock).await?;
         self.progress.clear();
-        self.files.warn_about_headers(&self.repeated_headers, out);
-        warn_about_order(&self.surprises, args, out);
         if self.is_empty() {
             out.warn(match &args.files[..] {
                 [file] => format!("{} has no records", file.display()),
@@ -155,21 +154,14 @@ impl Import {
         let earlier = checkpoint.clone();
         let wants = move |number| checkpoint.wants(number) || checkpoint.has_imported(number);
         let mut source = self.files.records();
-        let reader = tokio::task::spawn_blocking(move || {
-            let read = reader::read(&mut source, wants, &sender, &reader_stop);
-            (read, source.repeated_headers().to_vec(), source.duplicates(), source.surprises().clone())
-        });
+        let reader = tokio::task::spawn_blocking(move || reader::read(&mut source, wants, &sender, &reader_stop));
         let jobs = Many::of(records.map(move |record| Job {
             was_imported: earlier.has_imported(record.number),
             record,
             worker: Arc::clone(&worker),
         }));
         let halted = self.collect(jobs.at_once(args.concurrency.into()).outcomes(), &stop).await?;
-        let (read, repeated_headers, duplicates, surprises) =
-            reader.await.map_err(|_| Failure::failed("the thread that reads the file has panicked"))?;
-        self.repeated_headers = repeated_headers;
-        self.duplicates = duplicates;
-        self.surprises = surprises;
+        let read = reader.await.map_err(|_| Failure::failed("the thread that reads the file has panicked"))?;
         let unchanged = self.files.check_unchanged().map_err(Failure::from);
         self.end = match (&unchanged, &read) {
             (Err(_), _) => End::Outdated,
