@@ -27,7 +27,7 @@ import * as overview from "./overview.js";
 import { enteredRange, isRange, showRangeForm } from "./range.js";
 import { dataLink } from "./route.js";
 import { openRowsOnClick, rowTable } from "./rows.js";
-import { showSloppyChoice } from "./sloppy.js";
+import { completeness, offerIncomplete, showSloppyChoice } from "./sloppy.js";
 import * as statement from "./statement.js";
 import * as tableDefinition from "./table-definition.js";
 import { keySchemaOf, loadTable } from "./tables.js";
@@ -125,7 +125,7 @@ export async function refresh(round, signal, isPaused) {
 }
 
 async function loadBuckets(signal) {
-  const list = (path) => report(url(path, { buckets: true, allow_incomplete: true }), signal);
+  const list = (path) => report(url(path, { buckets: true, ...completeness() }), signal);
   const plain = await list("buckets");
   for (const type of plain.error ? [] : BUCKET_TYPES) {
     // During a rolling upgrade, nodes refuse to list the buckets of a new type. No such bucket exists yet.
@@ -180,7 +180,7 @@ function describeRules({ buckets, others }) {
 }
 
 function listingProblem() {
-  if (buckets.error) return notice("warn", buckets.error);
+  if (buckets.error) return notice("warn", offerIncomplete(buckets.error));
   if (buckets.value?.may_be_incomplete) return notice("warn", "Some nodes are unreachable, so buckets may be missing.");
   if (buckets.value && !may("list") && listedBuckets().length === 0) {
     return empty("You may list no bucket that has keys. To open a key, end the URL with `#/data?bucket=B&key=K`.");
@@ -203,7 +203,7 @@ function keyList() {
     // A read needs fewer nodes than a listing.
     const direct =
       route.prefix && html("a", { href: dataLink({ ...route, key: route.prefix }) }, "Open the prefix as a key");
-    return [notice("warn", error), !isRange(route) && direct];
+    return [notice("warn", offerIncomplete(error)), !isRange(route) && direct];
   }
   if (!keys.value) return empty("Loading…");
   if (keys.value.rows.length === 0) {

@@ -8,7 +8,7 @@ import { prefixesFor } from "./key-parts.js";
 import { may } from "./login.js";
 import { isRange, keyOfCursor, rangeUrl, storedRange } from "./range.js";
 import { rowOf } from "./rows.js";
-import { quorumOf } from "./sloppy.js";
+import { completeness, quorumOf } from "./sloppy.js";
 import { keySchemaOf } from "./tables.js";
 
 /** @typedef {import("./range.js").Route & {bucket: string}} Route */
@@ -64,7 +64,7 @@ async function keyPage(route, signal) {
   /** @param {object} key */
   const orderOf = (key) => toByteString(fromJson(key));
   for (const { prefix, isWhole } of searchesOf(route)) {
-    const parameters = { type, bucket, prefix, after, limit: PAGE_SIZE, allow_incomplete: true };
+    const parameters = { type, bucket, prefix, after, limit: PAGE_SIZE, ...completeness() };
     const page = await load(url("v1/keys", parameters), { signal });
     /** @param {object} key */
     const isAsked = (key) => orderOf(key) === toByteString(prefix);

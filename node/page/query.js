@@ -11,6 +11,7 @@ import { groupsFor, unquoted } from "./key-parts.js";
 import { may } from "./login.js";
 import { currentRoute } from "./route.js";
 import { openRowsOnClick, rowOf, rowTable } from "./rows.js";
+import { completeness, offerIncomplete } from "./sloppy.js";
 import { empty, notice } from "./widgets.js";
 
 /** @typedef {{name: string, fields: string[]}} Index */
@@ -154,7 +155,7 @@ async function choose(own, candidates, fields) {
  */
 async function ask(target, conditions, paging) {
   const parameters = { ...target, ...conditions, equal: `[${conditions.equal.join()}]`, ...paging };
-  return parse(await bodyOf(await request(url("v1/query", { ...parameters, allow_incomplete: true }))), parsePage);
+  return parse(await bodyOf(await request(url("v1/query", { ...parameters, ...completeness() }))), parsePage);
 }
 
 /**
@@ -185,7 +186,7 @@ function describe({ equal, from, through, prefix }, fields) {
 function matches() {
   if (!query) return null;
   const { page, error, cursor, notes, conditions } = query;
-  if (error) return notice("warn", error);
+  if (error) return notice("warn", offerIncomplete(error));
   const more = html("button", { type: "button" }, "Next matches");
   // While a page loads, the button that led to it keeps the focus.
   if (!page) return [empty("Loading…"), cursor && more];

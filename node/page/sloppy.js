@@ -1,4 +1,4 @@
-// The checkbox with which the user lets fallbacks count for the reads and writes of keys.
+// The checkboxes with which the user accepts weaker results: a sloppy quorum, and incomplete lists.
 
 import { isMergeable, propertiesOf } from "./buckets.js";
 import { byId } from "./dom.js";
@@ -7,6 +7,8 @@ import { byId } from "./dom.js";
 
 const field = /** @type {HTMLElement} */ (byId("sloppy-field"));
 const checkbox = /** @type {HTMLInputElement} */ (byId("sloppy"));
+const incompleteField = /** @type {HTMLElement} */ (byId("incomplete-field"));
+const incomplete = /** @type {HTMLInputElement} */ (byId("incomplete"));
 
 /** @param {Bucket & {bucket?: string | null}} route */
 export function showSloppyChoice(route) {
@@ -19,6 +21,19 @@ export function showSloppyChoice(route) {
  * @param {Bucket} bucket
  */
 export const quorumOf = (bucket) => (checkbox.checked && hasFallbacks(bucket) ? { sloppy: true, r: "one" } : {});
+
+/** The parameter of a listing or a query that states the user's choice. */
+export const completeness = () => (incomplete.checked ? { allow_incomplete: true } : {});
+
+/**
+ * Shows the checkbox once a node has refused an incomplete list, and names it in the node's message.
+ * @param {string} message
+ */
+export function offerIncomplete(message) {
+  const parameter = "allow_incomplete=true";
+  if (message.includes(parameter)) incompleteField.hidden = false;
+  return message.replace(parameter, "“Incomplete lists”");
+}
 
 /**
  * Strict keys, locks and items always need a majority of their primaries.

@@ -237,10 +237,18 @@ def test_the_feed_of_a_range_is_not_narrowed_by_the_prefix_of_its_sort_keys(page
     assert "prefix=open" not in feed.value.url
 
 
-def test_a_listing_says_that_it_may_be_incomplete(page: Page, node: str) -> None:
-    answer = {"keys": [], "next": None, "may_be_incomplete": True}
-    page.route("**/v1/keys?*", lambda route: route.fulfill(json=answer))
+def test_an_incomplete_listing_is_shown_only_if_the_user_allows_it(page: Page, node: str) -> None:
+    def answer(route):
+        if "allow_incomplete=true" in route.request.url:
+            route.fulfill(json={"keys": [], "next": None, "may_be_incomplete": True})
+        else:
+            headers = {"x-starling-error": "quorum_not_met"}
+            route.fulfill(status=503, headers=headers, body="allow_incomplete=true returns what they have.")
+
+    page.route("**/v1/keys?*", answer)
     page.goto(f"{node}/#/data?bucket=unreachable")
+    expect(page.locator("#keys")).to_contain_text("“Incomplete lists” returns")
+    page.get_by_role("checkbox", name="Incomplete lists").check()
     expect(page.locator("#keys")).to_contain_text("recent writes may be missing")
 
 
