@@ -24,7 +24,6 @@ pub use keys::{KEYS, Key};
 pub use name_map::{NameMap, UnmappedSubject};
 pub use security::{Oidc, SecurityConfig, TlsMode, TokenType};
 pub use settings::{Settings, Source};
-use starling_admin::units::DurationText;
 use starling_core::coordinate::{MAX_OBJECT_BYTES, ObjectLimits};
 use starling_core::metadata::MAX_METADATA_BYTES;
 use starling_core::name::{MAX_KEY_BYTES, NodeName, Zone};
@@ -192,7 +191,7 @@ impl Config {
             log: Log { json: read.one_of("log_format", &["human", "json"]) == Some(1), filter: read.filter("log") },
             http: read.http(memory.http_connections),
             slow_request: read
-                .unless_off::<DurationText>("slow_request", "a duration such as 500ms, or `off`")
+                .unless_off::<humantime::Duration>("slow_request", "a duration such as 500ms, or `off`")
                 .map(Into::into),
             tracing: read.tracing(),
             request_timeout: read.duration("request_timeout"),

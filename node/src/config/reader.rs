@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
-use starling_admin::units::DurationText;
 use starling_gossip::Address;
 use tracing_subscriber::EnvFilter;
 
@@ -140,7 +139,7 @@ impl Reader<'_> {
     }
 
     pub fn any_duration(&mut self, key: &'static str) -> Duration {
-        let duration = self.value::<DurationText>(key, "a duration such as 500ms");
+        let duration = self.value::<humantime::Duration>(key, "a duration such as 500ms");
         duration.map_or(Duration::from_secs(1), Into::into)
     }
 
@@ -154,7 +153,7 @@ impl Reader<'_> {
 
     pub fn duration_in(&mut self, key: &'static str, allowed: RangeInclusive<Duration>) -> Duration {
         let (least, most) = allowed.into_inner();
-        let duration = self.value::<DurationText>(key, "a duration such as 500ms").map_or(least, Into::into);
+        let duration = self.value::<humantime::Duration>(key, "a duration such as 500ms").map_or(least, Into::into);
         if duration < least {
             self.note(key, format!("must be at least {}", humantime::format_duration(least)));
         } else if duration > most {
