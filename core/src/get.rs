@@ -479,7 +479,7 @@ impl GetMachine {
         self.replies.iter().filter_map(|reply| reply.object.as_ref()).find(is_stable)
     }
 
-    /// The attempts that count, and that have replied with such a clock.
+    /// Tallies the attempts that count towards the quorum, and whose reply has a clock that `is_match` accepts.
     fn tally_of_replies(&self, is_match: impl Fn(&Clock) -> bool) -> Tally {
         let has_match =
             |attempt: &&Attempt| self.replies.iter().any(|reply| reply.from == attempt.node && is_match(&reply.clock));

@@ -62,7 +62,8 @@ pub async fn run(
     let key = table::object(key, &session).await?;
     session.check_write(key.bucket(), args.write.quorum.w, args.write.quorum.pw)?;
     session.check_read(key.bucket(), args.r, Level::Default)?;
-    // A context proves the type, and a repeated delete may have removed the key already.
+    // Skip the check with a context, which proves the type, or with a request id, whose first attempt may have
+    // deleted the key.
     if named_type.is_none() && args.context.is_none() && args.write.request.is_none() {
         other_types::check_key(&key, &session).await?;
     }

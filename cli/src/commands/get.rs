@@ -32,7 +32,7 @@ Examples:
   starling get views home --type counters  as `starling counters get`
   starling get carts alice -o json | jq -r .context
 
-A file or a pipe gets only the value, and a line break after text that lacks one. The context is for `starling put --context`, \
+A file or a pipe gets a single value as it is, and text ends with a line break. The context is for `starling put --context`, \
 which replaces exactly what was read. It is shown with siblings, with --explain, and in JSON.";
 
 /// Read a key: its value, or all its siblings

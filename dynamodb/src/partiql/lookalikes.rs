@@ -2,7 +2,7 @@
 //!
 //! `state <> "paid"` compares `state` with the attribute `paid`, and `orders.state` is a field of the attribute `orders`.
 //! Such an attribute is missing, so the condition holds for every item. The CLI and the dashboard refuse both forms.
-//! Programs that are written for DynamoDB keep their meaning.
+//! Other callers get DynamoDB's meaning of both forms, unless they set `RefuseLookalikes`.
 
 use super::Mistake;
 use super::syntax::{Action, Change, Path, Predicate, Spelling, Statement, Term, Test};

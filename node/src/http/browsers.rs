@@ -48,7 +48,7 @@ pub fn check<B>(config: &Config, channel: &Channel, request: &Request<B>) -> Res
     Ok(())
 }
 
-/// The browser then treats a success and an error alike, if another origin has asked.
+/// Tells the browser to block this response for other origins, so a foreign page cannot tell a success from an error.
 pub fn forbid_other_origins(response: &mut HeaderMap) {
     response.insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
 }

@@ -162,6 +162,7 @@ async fn a_repeated_delete_removes_the_value_even_if_the_only_copy_of_its_first_
         while with_attempt.count(Call::Read) == with_attempt.count(Call::Digest) {
             tokio::time::sleep(ms(1)).await;
         }
+        // The clock is paused, so this sleep ends only once both peers have the first read's calls.
         tokio::time::sleep(ms(1)).await;
         with_attempt.script().delay = SILENT;
         without.script().delay = ms(1);

@@ -32,7 +32,7 @@ pub struct Timeline {
     closed: BTreeMap<Partition, SimTime>,
     /// When tombstone GC or a lost disk first took a copy of each key.
     dropped: BTreeMap<ObjectKey, SimTime>,
-    /// When a disk has synced a write of each key that comes from another region.
+    /// For each key, when a disk has synced a write from another region.
     foreign_writes: BTreeMap<ObjectKey, Vec<SimTime>>,
     lost_packets: Vec<(SimTime, Link)>,
     /// When a disk has synced an intent, with the coordinator of that intent.

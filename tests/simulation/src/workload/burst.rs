@@ -41,7 +41,7 @@ impl WorkloadClient {
         for step in 0..WRITES {
             let label = format!("{}s{step}", drawn.label);
             let parameters = Parameters { levels, ttl: None, is_conditional: false, label, ..drawn.clone() };
-            // A read may repair the primary that is to miss the burst, so only a write that has left siblings causes one.
+            // Read only if the last write gave no new context. A read could repair the primary that must miss the burst.
             if self.known_context(&drawn.key) == used_context {
                 self.read(&parameters, false).await;
             }
