@@ -14,6 +14,7 @@ RUN apt-get update \
 RUN useradd --uid 7401 --user-group --create-home --shell /usr/sbin/nologin starling \
     && install -d -o starling -g starling -m 1777 /var/lib/starling
 # Each node needs a name of its own (STARLING_NAME), and others have to know where it is (STARLING_ADVERTISE, STARLING_SEEDS).
+# It also needs certificates (STARLING_CERTS_DIR), or STARLING_TLS=off on a trusted network.
 ENV STARLING_DATA_DIR=/var/lib/starling \
     STARLING_LISTEN=0.0.0.0:7401 \
     STARLING_HTTP_LISTEN=0.0.0.0:7480 \

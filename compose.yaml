@@ -25,6 +25,8 @@ services:
     build: .
     hostname: n1
     environment: &settings
+      # Everybody who reaches a node may do everything. Remove this line before you publish a port beyond loopback.
+      STARLING_TLS: "off"
       STARLING_SEEDS: n1:7401,n2:7401,n3:7401
       STARLING_NAME: n1
       STARLING_ADVERTISE: n1:7401

@@ -48,6 +48,7 @@ pub mod cut;
 pub mod datatype;
 pub mod distance;
 pub mod dot_generator;
+pub mod duration_text;
 pub mod estimate;
 pub mod expiry;
 pub mod fault;

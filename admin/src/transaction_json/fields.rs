@@ -13,13 +13,13 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, DeserializeOwned, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use starling_core::duration_text::DurationText;
 use starling_core::metadata::{self, INDEX_PREFIX, InvalidMetadata, MAX_FIELDS, Metadata};
 use starling_core::wall::Lifetime;
 use starling_proto::bulk::MAX_BULK_KEYS;
 use starling_proto::data::Ttl;
 
 use crate::blob::Blob;
-use crate::units::DurationText;
 
 pub const TTL_SYNTAX: &str =
     "never, keep, default, a number of seconds, or a duration such as 30m or 6months, from 1ms to 100years";

@@ -70,9 +70,12 @@ pub const KEYS: &[Key] = &[
         "tls",
         "auto",
         "`require`, `prefer` (also accepts plain text) or `off`; `auto` is `require` if certificates are set, else \
-         `off`",
+         `off`, but only on loopback",
     )
-    .with_details("Any of the next seven settings counts as a certificate. See [Security](../guide/security.md)"),
+    .with_details(
+        "With `auto` and no certificates, a node refuses to start if `listen` or `http_listen` is not a loopback address. \
+         Any of the next seven settings counts as a certificate. See [Security](../guide/security.md)",
+    ),
     unset("certs_dir", "The directory of `starling certs`, in place of the next four settings")
         .with_details("Each of these settings overrides one file of the directory"),
     unset("tls_authority_file", "The CA that signs the certificates of nodes (PEM)"),

@@ -190,9 +190,7 @@ impl Config {
             cluster_name: read.words("cluster_name"),
             log: Log { json: read.one_of("log_format", &["human", "json"]) == Some(1), filter: read.filter("log") },
             http: read.http(memory.http_connections),
-            slow_request: read
-                .unless_off::<humantime::Duration>("slow_request", "a duration such as 500ms, or `off`")
-                .map(Into::into),
+            slow_request: read.duration_unless_off("slow_request"),
             tracing: read.tracing(),
             request_timeout: read.duration("request_timeout"),
             replica_timeout: read.duration("replica_timeout"),
@@ -267,7 +265,7 @@ impl Config {
     /// A non-loopback address at which the node listens, if there is one.
     pub fn exposed_address(&self) -> Option<SocketAddr> {
         let http = self.http.as_ref().map(|http| http.listen);
-        [self.listen].into_iter().chain(http).find(|address| !address.ip().is_loopback())
+        [self.listen].into_iter().chain(http).find(|address| !address.ip().to_canonical().is_loopback())
     }
 }
 
@@ -374,6 +372,17 @@ mod tests {
     }
 
     #[test]
+    fn a_duration_that_could_mean_minutes_or_months_is_refused() {
+        for key in ["reap_after", "replace_disk_after", "slow_request", "transaction_name_ttl"] {
+            let read = |value| Config::from_settings(&settings(&[("name", "n1"), (key, value)]));
+            let Mistakes(mistakes) = read("30M").unwrap_err();
+            let texts: Vec<&str> = mistakes.iter().map(|mistake| mistake.what.as_str()).collect();
+            assert_eq!(texts, ["the unit `M` is ambiguous: write `m` for minutes, or `months`"], "{key}");
+            assert!(read("30m").is_ok(), "{key}");
+        }
+    }
+
+    #[test]
     fn addresses_that_are_separated_by_spaces_are_reported_with_commas() {
         let spaces = settings(&[("name", "n1"), ("seeds", "a:1 b:2, c:3")]);
         let Mistakes(mistakes) = Config::from_settings(&spaces).unwrap_err();
@@ -391,7 +400,7 @@ mod tests {
 
     #[test]
     fn listening_everywhere_needs_an_address_to_advertise() {
-        let open = settings(&[("name", "n1"), ("listen", "0.0.0.0:7401")]);
+        let open = settings(&[("name", "n1"), ("listen", "0.0.0.0:7401"), ("tls", "off")]);
         assert!(Config::from_settings(&open).is_err());
     }
 }

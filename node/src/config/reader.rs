@@ -5,11 +5,14 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+use starling_core::duration_text::{DurationText, InvalidDuration};
 use starling_gossip::Address;
 use tracing_subscriber::EnvFilter;
 
 use super::{Config, Mistake, Settings, Source, TlsMode};
 use crate::runtime::memory::{AMPLE_LIMIT, MIN_LIMIT, MemoryBudgets, limit};
+
+const A_DURATION: &str = "a duration such as 500ms";
 
 pub(super) struct Reader<'a> {
     pub settings: &'a Settings,
@@ -139,8 +142,12 @@ impl Reader<'_> {
     }
 
     pub fn any_duration(&mut self, key: &'static str) -> Duration {
-        let duration = self.value::<humantime::Duration>(key, "a duration such as 500ms");
-        duration.map_or(Duration::from_secs(1), Into::into)
+        self.parse_duration(key, A_DURATION).unwrap_or(Duration::from_secs(1))
+    }
+
+    pub fn duration_unless_off(&mut self, key: &'static str) -> Option<Duration> {
+        self.settings.get(key).filter(|(value, _)| *value != "off")?;
+        self.parse_duration(key, &format!("{A_DURATION}, or `off`"))
     }
 
     pub fn duration(&mut self, key: &'static str) -> Duration {
@@ -153,7 +160,7 @@ impl Reader<'_> {
 
     pub fn duration_in(&mut self, key: &'static str, allowed: RangeInclusive<Duration>) -> Duration {
         let (least, most) = allowed.into_inner();
-        let duration = self.value::<humantime::Duration>(key, "a duration such as 500ms").map_or(least, Into::into);
+        let duration = self.parse_duration(key, A_DURATION).unwrap_or(least);
         if duration < least {
             self.note(key, format!("must be at least {}", humantime::format_duration(least)));
         } else if duration > most {
@@ -219,6 +226,25 @@ impl Reader<'_> {
         if unspecified && derived {
             self.note("advertise", format!("is needed when listening on {}: others cannot dial that", config.listen));
         }
+        let lacks_tls_by_default = config.security.is_automatic && config.security.mode == TlsMode::Off;
+        if lacks_tls_by_default && let Some(address) = config.exposed_address() {
+            let what = format!(
+                "no certificates are set, so everybody who reaches {address} could read, change and delete all data. \
+                 Set `certs_dir` (docs/guide/security.md). On a trusted network, set `tls = \"off\"` or STARLING_TLS=off"
+            );
+            self.note("tls", what);
+        }
+    }
+
+    fn parse_duration(&mut self, key: &'static str, expected: &str) -> Option<Duration> {
+        let (value, _) = self.settings.get(key)?;
+        let what = match value.parse::<DurationText>() {
+            Ok(duration) => return Some(duration.into()),
+            Err(InvalidDuration::Syntax) => format!("`{value}` is not {expected}"),
+            Err(ambiguous @ InvalidDuration::MinutesOrMonths) => ambiguous.to_string(),
+        };
+        self.note(key, what);
+        None
     }
 
     fn is_noted(&self, key: &str) -> bool {

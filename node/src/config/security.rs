@@ -202,6 +202,22 @@ mod tests {
     }
 
     #[test]
+    fn listening_beyond_loopback_needs_certificates_or_an_explicit_off() {
+        for key in ["listen", "http_listen"] {
+            let with = |address, choice| read(&[("advertise", "n1:7401"), (key, address), choice]).map(|_| ());
+            for address in ["0.0.0.0:7401", "[::]:7401", "10.0.0.1:7401"] {
+                assert_eq!(with(address, ("tls", "auto")).unwrap_err(), ["tls"], "{key} {address}");
+                assert_eq!(with(address, ("certs_dir", "")).unwrap_err(), ["tls"], "{key} {address}");
+                assert_eq!(with(address, ("certs_dir", "c")), Ok(()));
+                assert_eq!(with(address, ("tls", "off")), Ok(()));
+            }
+            for address in ["127.0.0.2:7401", "[::1]:7401", "[::ffff:127.0.0.1]:7401"] {
+                assert_eq!(with(address, ("tls", "auto")), Ok(()), "{key} {address}");
+            }
+        }
+    }
+
+    #[test]
     fn the_setting_of_a_file_overrides_the_folder() {
         let files = read(&[("certs_dir", "c"), ("tls_key_file", "k.pem")]).unwrap().files.unwrap();
         assert_eq!((files.certificate, files.key), ("c/node-n1.crt".into(), "k.pem".into()));

@@ -93,6 +93,24 @@ async fn a_secure_node_that_is_started_without_its_certificates_does_not_become_
     assert!(String::from_utf8_lossy(&refused.stderr).contains("belongs to a node with TLS"), "{refused:?}");
 }
 
+/// The address is reserved for documentation, so a node that did not refuse could not listen on it either.
+#[test]
+fn a_node_without_certificates_refuses_to_listen_beyond_loopback() {
+    let directory = tempfile::tempdir().unwrap();
+    for flag in ["--listen", "--http-listen"] {
+        let node = || {
+            let mut node = Command::new(program("starling-node"));
+            node.current_dir(directory.path()).args(["--name", "n1", flag, "192.0.2.1:7401"]);
+            node
+        };
+        let refused = node().output().unwrap();
+        let said = String::from_utf8_lossy(&refused.stderr);
+        assert_eq!(refused.status.code(), Some(2), "{said}");
+        assert!(said.contains("Set `certs_dir`") && said.contains(r#"`tls = "off"`"#), "{said}");
+        assert!(node().args(["--tls", "off", "config"]).output().unwrap().status.success());
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_survivor_of_a_forced_removal_keeps_its_users() {
     let mut cluster = Cluster::start_secure(3).await;

@@ -398,6 +398,7 @@ impl NodeProcess {
             ("listen", self.network.address().to_string()),
             ("advertise", address(self.network.host())),
             ("seeds", seeds.join(",")),
+            ("tls", "off".to_owned()),
             ("zone", self.network.host().zone().to_owned()),
             ("handoff_rate", handoff_rate.to_owned()),
             // Fix the memory limit, because a seed must give the same run on every machine.
