@@ -157,8 +157,12 @@ pub fn coordinate(
     let (dot, next_counter) = minter.mint(*own_counter, write.fresh_birth);
     let (stamp, value_hash) = (next_stamp(object, &write), write.value.hash());
     let sibling = Sibling { dot, stamp, request: write.request, value_hash, value: write.value };
-    let (mut after, trace) = (object.clone(), sibling.trace());
-    after.supersede(&write.kind.superseded(object, write.seen), sibling);
+    let trace = sibling.trace();
+    // This may be a late attempt that other replicas will drop, so the values that its writer has not seen must stay.
+    let may_be_dropped = object.may_have_crowded_out(write.request) && has_room_for(object, &sibling, limits);
+    let superseded = if may_be_dropped { write.seen } else { write.kind.superseded(object, write.seen) };
+    let mut after = object.clone();
+    after.supersede(&superseded, sibling);
     if write.is_retry {
         after.add_receipt(trace);
     }
@@ -205,6 +209,10 @@ pub(crate) fn check_write(
 pub(crate) fn next_stamp(object: &Object, write: &Mutation) -> Hlc {
     let seen = object.greatest_stamp().max(write.seen.requests.greatest_stamp());
     Hlc::next(write.wall, if fault::is_on(Fault::WallStampOnly) { None } else { seen })
+}
+
+fn has_room_for(object: &Object, sibling: &Sibling, limits: &ObjectLimits) -> bool {
+    object.siblings().len() < limits.siblings && object.value_bytes() + sibling.value.size() <= limits.bytes
 }
 
 /// A write that reduces the number of siblings or bytes is accepted even above the limits, so conflicts can always be

@@ -29,7 +29,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::attempt::{Attempt, Attempts, tally};
-use crate::clock::Clock;
+use crate::clock::{Clock, Dot};
 use crate::fault::{self, Fault};
 use crate::ids::NodeId;
 use crate::kind::ValueKind;
@@ -154,6 +154,7 @@ struct Reply {
     from: NodeId,
     standing: ReplicaState,
     clock: Clock,
+    receipt_horizon: Option<WallTime>,
     /// Only the first reply with this clock keeps its object, and only if the read waits for its repair.
     object: Option<Object>,
 }
@@ -228,6 +229,15 @@ impl GetMachine {
         self.answered && self.phase == Phase::Done
     }
 
+    /// Whether the answer has a doubtful sibling that the repaired replicas may have dropped (R38). A second read tells.
+    pub fn is_doubtful(&self, answer: &Answer) -> bool {
+        let Some(holders) = self.plan.holders.filter(|_| answer.met) else { return false };
+        let horizon = self.replies.iter().filter_map(|reply| reply.receipt_horizon).max();
+        let is_confirmed =
+            |dot: &Dot| self.merged.has(dot) && holders.is_met(self.tally_of_replies(|clock| clock.covers(dot)));
+        answer.object.siblings().iter().any(|sibling| sibling.began_by(horizon) && !is_confirmed(&sibling.dot))
+    }
+
     fn ask_first_nodes(&mut self, actions: &mut Vec<Action>) {
         for primary in self.plan.primaries.clone() {
             self.attempts.ask(Duration::ZERO, primary, Role::Primary, false);
@@ -264,7 +274,13 @@ impl GetMachine {
             self.merged.merge(&object);
         }
         let is_kept = self.waits_for_repair() && self.replies.iter().all(|reply| reply.clock != *object.clock());
-        let reply = Reply { from, standing, clock: object.clock().clone(), object: is_kept.then_some(object) };
+        let reply = Reply {
+            from,
+            standing,
+            clock: object.clock().clone(),
+            receipt_horizon: object.receipt_horizon(),
+            object: is_kept.then_some(object),
+        };
         if self.phase != Phase::Reading {
             // The reply is too late for the result, but the replica can still be repaired.
             self.left_out.push(from);

@@ -15,6 +15,7 @@
 
 mod encoding;
 mod extension;
+mod late_attempts;
 mod value;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use smallvec::SmallVec;
 
 pub use self::encoding::BorrowedObject;
 pub use self::extension::TtlExtension;
+pub use self::late_attempts::DroppedReceipt;
 pub use self::value::{LiveValue, Value, ValueOptions};
 use crate::clock::{Clock, Dot};
 #[doc(hidden)]

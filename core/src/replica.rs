@@ -30,7 +30,7 @@ use crate::ids::{Birth, NodeId};
 use crate::index::Catalog;
 use crate::layout::Layout;
 use crate::name::ObjectKey;
-use crate::object::{GcReason, Object, Sibling, Value};
+use crate::object::{DroppedReceipt, GcReason, Object, Sibling, Value};
 use crate::options::Options as _;
 use crate::report::{Refusal, Role};
 use crate::ring::{Epoch, Ring};
@@ -368,6 +368,14 @@ impl Replica {
         Minted { object: self.record.object.clone(), how: Coordinated::Repeated }
     }
 
+    /// Answers an attempt of a write that only the log of dropped receipts remembers.
+    ///
+    /// # Errors
+    /// The write is conditional. Its verdicts would need the trace of the earlier attempt (R65).
+    pub fn repeat_logged(&mut self, batch: &mut BatchContext, write: &Mutation) -> Result<Minted, Rejected> {
+        if write.condition.is_some() { Err(WriteRefused::Forgotten.into()) } else { Ok(self.repeat(batch)) }
+    }
+
     /// Drops the [hidden retries](Object::without_hidden_retries) that keep tombstone GC from removing a linked key (R32).
     /// Returns false if the record has none, or no longer has the clock `seen`.
     ///
@@ -388,6 +396,25 @@ impl Replica {
         self.record.own_counter = Some(next_counter);
         self.renew_hints(batch);
         Ok(true)
+    }
+
+    /// Supersedes the attempts of writes that were retried and then replaced, according to the `logged` receipts (R38).
+    ///
+    /// # Errors
+    /// [`Rejected`], with nothing changed.
+    pub fn drop_late_attempts(
+        &mut self,
+        batch: &mut BatchContext,
+        logged: &[DroppedReceipt],
+        fresh_birth: Birth,
+    ) -> Result<(), Rejected> {
+        let (dot, next_counter) = batch.minter.mint(self.record.own_counter, fresh_birth);
+        let Some(after) = self.record.object.without_late_attempts(logged, dot) else { return Ok(()) };
+        batch.minter.check(self.record.own_counter.as_ref(), self.clock()).map_err(WriteRefused::from)?;
+        self.record.object = after;
+        self.record.own_counter = Some(next_counter);
+        self.renew_hints(batch);
+        Ok(())
     }
 
     /// Merges an object that another replica has sent. `gc_fence` is the fence that the sender knew before it read the

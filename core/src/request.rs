@@ -5,7 +5,7 @@
 //! 2. A coordinator that finds the id among the siblings or in the ring does not write again.
 //! 3. Two replicas that coordinated the same request create two siblings with the same id. Readers see one of them.
 //! 4. A write that is marked as a retry is remembered for longer (`request/receipts.rs`), because its first attempt may
-//!    wait in a frozen node.
+//!    wait in a frozen node. Replicas log the receipts that the object drops (`object/late_attempts.rs`).
 //! 5. All attempts of a write have the same [dated](RequestId::dated) id. The ring keeps its newest traces, and in its
 //!    first slot the older trace with the latest date. So no dropped trace has a later date than the first slot, whatever
 //!    the clocks show. A retry without a trace is new if its date is later. Otherwise the retry is refused (R66).
@@ -144,6 +144,11 @@ impl RequestRing {
     /// No dropped trace has a later date than this. None if no dated trace was dropped.
     pub(crate) fn dropped_up_to(&self) -> Option<WallTime> {
         self.traces.first().filter(|_| self.traces.len() == RING_SIZE)?.request.date()
+    }
+
+    /// No receipt that has made room for newer ones has a later timestamp. None while there is room.
+    pub(crate) fn crowded_out_until(&self) -> Option<WallTime> {
+        self.receipts.oldest_if_full().map(|trace| trace.stamp.wall())
     }
 
     /// A timestamp far in the future is not recent, so that a wrong clock cannot make a key hot for long.

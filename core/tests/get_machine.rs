@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::support::get_model::scenarios;
 use crate::support::transcript::{DEADLINE, GIVEN_UP, SLOW, candidate, describe, describe_result, name, read_plan};
-use crate::support::versions::{hot_version, name_of, rival, version};
+use crate::support::versions::{dated_rival, hot_version, merged, name_of, often_retried, rival, version};
 use crate::support::{cases, ms, read_quorum};
 use proptest::prelude::*;
 use starling_core::get::{Action, Answer, Event, GetMachine, GetPlan, HintHolder, ReplicaState};
@@ -430,6 +430,24 @@ fn waiting_for_repair_answers_only_when_the_quorum_holds_it() {
     read.at(4, repaired(2), "answer v2 by 2+0 (n1 found, n2 found, n3 found)");
     read.at(5, repaired(3), "");
     assert!(read.0.is_done());
+}
+
+#[test]
+fn a_result_is_doubtful_if_a_repair_has_spread_a_write_that_is_older_than_the_receipts() {
+    let is_doubtful = |first: Object, second: Object| {
+        let (mut get, _) = GetMachine::start(waiting(r("2")));
+        let events = [found(1, first), found(2, second), unreachable(3), repaired(1), repaired(2)];
+        let answer = events.into_iter().flat_map(|event| get.step(ms(1), event)).find_map(|action| match action {
+            Action::Answer(answer) => Some(answer),
+            Action::Ask { .. } | Action::Repair { .. } => None,
+        });
+        get.is_doubtful(&answer.unwrap())
+    };
+    assert!(is_doubtful(dated_rival(1), often_retried()));
+    assert!(!is_doubtful(dated_rival(3), often_retried()), "the key would still have the receipt");
+    assert!(!is_doubtful(dated_rival(1), version(3)), "the key has dropped no receipt");
+    let both = merged([dated_rival(1), often_retried()]);
+    assert!(!is_doubtful(both.clone(), both), "a majority has kept the write");
 }
 
 #[test]

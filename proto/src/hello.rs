@@ -103,8 +103,6 @@ impl Features {
     pub const NO_OLD_HINTS: Features = Features(1 << 37);
     /// The node keeps the names of each user's transactions apart.
     pub const NAMES_PER_USER: Features = Features(1 << 38);
-    /// The node's indexes remember the values whose terms they cannot hold, and its queries check those values.
-    pub const UNINDEXED_VALUES: Features = Features(1 << 39);
     /// All features of this build.
     pub const ALL: Features = Features(Features::OTHER_THAN_TYPES.0 | BucketType::FEATURES);
     const OTHER_THAN_TYPES: Features = Features(
@@ -121,7 +119,6 @@ impl Features {
             | Features::CUTS.0
             | Features::PRIMARY_QUORUMS.0
             | Features::NAMES_PER_USER.0
-            | Features::UNINDEXED_VALUES.0
             | Features::WATERMARKS.0,
     );
 
@@ -388,7 +385,8 @@ mod tests {
             | Features::REQUEST_MEMORY.0
             | Features::BULK_BACKUPS.0
             | Features::CUTS.0
-            | Features::PRIMARY_QUORUMS.0;
+            | Features::PRIMARY_QUORUMS.0
+            | Features::NAMES_PER_USER.0;
         assert_eq!(Features(Features::ALL.0 & !checked), compat::releases::PEER_FEATURES);
     }
 

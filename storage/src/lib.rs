@@ -40,6 +40,7 @@ mod memory;
 mod meta;
 mod metrics;
 mod outlines;
+mod receipt_log;
 mod record;
 mod record_batch;
 #[cfg(feature = "rocksdb")]

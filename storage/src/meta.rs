@@ -21,6 +21,7 @@
 //! | `terms` | the version of the index entries, and the last run that has kept them in this version (`store/renewal.rs`) |
 //! | `table/` + name | the copy of a table's entry (`store/tables.rs`) |
 //! | `requests/` + chunk | the hashes of recent requests, after a clean stop (`store/request_memory.rs`) |
+//! | `receipt/` + request id + timestamp | a receipt that its key has dropped (`receipt_log.rs`) |
 //! | `cut` | the last cut that this node knows of (`store/cut.rs`) |
 //! | `features` | the feature bits that all members have |
 //! | `feeds`, `change-ledger`, `change/` + position | the change log (`change_log.rs`) |

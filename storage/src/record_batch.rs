@@ -1,6 +1,8 @@
 //! The records that one batch of the writer touches. They are loaded together, changed by one request after another
 //! (R4), and then turned into one engine batch. [`starling_core::replica`] decides what a request does to a record.
 
+mod receipts;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,6 +32,7 @@ use crate::index_entries::{IndexWork, IndexedRecord};
 use crate::keys::RecordKey;
 use crate::meta;
 use crate::outlines;
+use crate::receipt_log::ReceiptLog;
 use crate::record;
 use crate::shared::Shared;
 use crate::store::GcState;
@@ -42,6 +45,7 @@ pub(crate) struct RecordBatch<'a> {
     context: BatchContext<'a>,
     catalog: Arc<Catalog>,
     feeds: Arc<Feeds>,
+    receipts: ReceiptLog<'a>,
     /// Ascending by key.
     records: Vec<Loaded<'a>>,
 }
@@ -140,7 +144,8 @@ impl<'a> RecordBatch<'a> {
             let stored = loaded.replica.as_ref().ok().filter(|_| loaded.bytes > 0).map(Replica::object);
             loaded.indexed = Some(Box::new(IndexedRecord::new(stored.cloned().unwrap_or_default())));
         }
-        (RecordBatch { shared, ring, context, catalog, feeds: shared.change_log.feeds(), records }, slots)
+        let receipts = ReceiptLog::new(&*shared.engine);
+        (RecordBatch { shared, ring, context, catalog, feeds: shared.change_log.feeds(), receipts, records }, slots)
     }
 
     pub fn fence_of(&self, key: &ObjectKey) -> Fence {
@@ -289,6 +294,7 @@ impl<'a> RecordBatch<'a> {
             // Each batch repeats the note, because the engine may have refused the earlier batches.
             meta::write_seen_transactions(&mut batch);
         }
+        self.receipts.write(&mut batch);
         let logged = self.shared.change_log.append(&mut batch, &items);
         Changes { batch, trees, linked_trees, hints, logged }
     }

@@ -2,9 +2,12 @@
 
 use std::future::IntoFuture as _;
 
+use futures::TryStreamExt as _;
 use starling_checker::Assertion::{AcknowledgedWriteLost, FailedWriteVisible, ReplicasDiffer, Resurrected, ShownTwice};
 use starling_client::Bucket;
+use starling_client::scan::Entry;
 use starling_core::ids::RequestId;
+use starling_core::request::{MAX_RECEIPTS, RING_SIZE};
 use starling_proto::data::RequestError;
 use starling_proto::strict::REQUEST_FORGOTTEN;
 use starling_tests::{Cluster, PATIENT_NODES, Recorder, eventually, level, put_request, short_or_soak, texts};
@@ -217,4 +220,38 @@ async fn a_users_own_id_is_recognised_after_many_later_writes() {
     }
     views.add("home", 100).request(order).await.unwrap();
     assert_eq!(views.get("home").await.unwrap().value, 100 + LATER_WRITES);
+}
+
+/// Anti-entropy is off, so each kind of read is the first to merge the copy of the node that returns.
+#[tokio::test(flavor = "multi_thread")]
+async fn first_attempts_that_only_an_absent_node_has_stored_stay_hidden_after_many_retries() {
+    let mut cluster = Cluster::start_without_anti_entropy(3).await;
+    let client = cluster.patient_client().await;
+    let buckets = ["read", "listed", "scanned"].map(|name| client.bucket(name).unwrap());
+    cluster.kill_noticed(&[2, 3]).await;
+    let mut writes = Vec::new();
+    for bucket in &buckets {
+        for value in (0..MAX_RECEIPTS + RING_SIZE).map(|number| number.to_string()) {
+            let first = bucket.put("top", value.clone()).w(level("one"));
+            writes.push((bucket, value, first.request_id()));
+            first.await.unwrap();
+        }
+    }
+    cluster.kill(1);
+    cluster.restart(2).await;
+    cluster.restart(3).await;
+    for (bucket, value, request) in writes {
+        let context = bucket.get("top").await.unwrap().context();
+        bucket.put("top", value).context(context).request(request).await.unwrap();
+    }
+    for bucket in &buckets {
+        bucket.delete("top").await.unwrap();
+    }
+
+    cluster.restart(1).await;
+    let [read, listed, scanned] = buckets;
+    assert_eq!(texts(&read.get("top").r(level("all")).await.unwrap()), [""; 0]);
+    assert!(listed.keys().listing().await.unwrap().found.keys.is_empty());
+    let entries: Vec<Entry> = scanned.scan().ordered(None).try_concat().await.unwrap();
+    assert!(entries.is_empty());
 }

@@ -54,6 +54,10 @@ impl Receipts {
         self.0.iter().map(|receipt| &receipt.trace)
     }
 
+    pub fn oldest_if_full(&self) -> Option<&RequestTrace> {
+        self.traces().next().filter(|_| self.0.len() == MAX_RECEIPTS)
+    }
+
     pub fn has_unmarked(&self, trace: RequestTrace) -> bool {
         self.0.contains(&Receipt { trace, is_superseded: false })
     }

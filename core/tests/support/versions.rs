@@ -7,6 +7,8 @@ use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, DirectoryId, RequestId};
 use starling_core::kind::ValueKind;
 use starling_core::object::{CausalContext, Object, Value};
+use starling_core::request::MAX_RECEIPTS;
+use starling_core::wall::WallTime;
 
 use super::{NOW, UNLIMITED};
 
@@ -30,6 +32,27 @@ pub fn hot_version(last: u64) -> Object {
 pub fn rival() -> Object {
     let mut object = Object::default();
     let write = write("x", 100, CausalContext::default());
+    coordinate(&mut object, &mut None, write, &minter(2), &UNLIMITED).expect("without limits no write is refused");
+    object
+}
+
+/// `retried`, after so many retried writes that the key has dropped a receipt.
+pub fn often_retried() -> Object {
+    let mut object = Object::default();
+    let mut own_counter = None;
+    for number in 1..=MAX_RECEIPTS as u64 + 1 {
+        let retry = Mutation { is_retry: true, ..write("retried", number, object.seen()) };
+        coordinate(&mut object, &mut own_counter, retry, &minter(1), &UNLIMITED)
+            .expect("without limits no write is refused");
+    }
+    object
+}
+
+/// `late`, whose id has this date.
+pub fn dated_rival(date: u64) -> Object {
+    let mut object = Object::default();
+    let request = RequestId::dated(WallTime(date), 0);
+    let write = Mutation { request, ..write("late", date, CausalContext::default()) };
     coordinate(&mut object, &mut None, write, &minter(2), &UNLIMITED).expect("without limits no write is refused");
     object
 }

@@ -172,7 +172,15 @@ impl Job {
             Change::Purge { reply } => Outcome::Merged(Ok(()), reply),
             Change::Coordinate { write, early, reply, .. } => {
                 let limits = limits(self.key.bucket());
-                let minted = records.write(at, |replica, batch| {
+                match records.is_late_attempt(at, &write) {
+                    Ok(false) => {}
+                    Ok(true) => {
+                        let repeated = records.apply(at, |replica, batch| replica.repeat_logged(batch, &write));
+                        return Outcome::Minted(repeated, reply);
+                    }
+                    Err(error) => return Outcome::Minted(Err(error), reply),
+                }
+                let coordinate = |replica: &mut Replica, batch: &mut BatchContext| {
                     let early = early.filter(|_| replica.may_send_before_sync(&write));
                     let minted = dropped.coordinate(&self.key, replica, batch, write, &limits)?;
                     let early = early.filter(|_| minted.how == Coordinated::Minted);
@@ -180,18 +188,18 @@ impl Job {
                         early_sends.push(caller, minted.clone(), own.birth);
                     }
                     Ok(minted)
-                });
-                Outcome::Minted(minted, reply)
+                };
+                Outcome::Minted(records.logging_receipts(at, None, |records| records.write(at, coordinate)), reply)
             }
             Change::Merge { gc_fence, object, role, arrival, reply } => {
                 let merge = |replica: &mut Replica, batch: &mut BatchContext| {
                     dropped.observe(&self.key, replica, |replica| replica.merge(batch, gc_fence, &object, role))
                 };
-                let merged = match arrival {
+                let merged = records.logging_receipts(at, Some(&object), |records| match arrival {
                     Arrival::Replicated => records.write(at, merge),
                     Arrival::BulkCopy => records.copy(at, &object, merge),
-                };
-                Outcome::Merged(merged, reply)
+                });
+                Outcome::Merged(merged.and_then(|()| records.drop_late_attempts(at)), reply)
             }
             Change::Confirm { by, clock, reply } => {
                 Outcome::Confirmed(records.maintain(at, |replica, batch| replica.confirm(batch, by, &clock)), reply)

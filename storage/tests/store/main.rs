@@ -14,6 +14,7 @@ mod failures;
 mod first_layout;
 mod hints;
 mod indexes;
+mod late_attempts;
 mod limits;
 mod listing;
 mod ranges;

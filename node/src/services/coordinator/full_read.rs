@@ -24,6 +24,16 @@ use crate::services::coordinator::{Coordinator, Request, Task, invalid};
 use crate::support::admission::Admitted;
 use crate::support::telemetry::labels::LegCall;
 
+/// How often a [doubtful](GetMachine::is_doubtful) result is read again. Once is enough for the attempts that one node holds.
+/// The writes of a client whose clock is behind can make every result of a hot key doubtful.
+const MAX_REREADS: usize = 2;
+
+/// The result of one pass.
+struct Merged {
+    answer: Answer,
+    is_doubtful: bool,
+}
+
 impl Coordinator {
     pub(super) async fn full_read(
         self: &Arc<Self>,
@@ -31,19 +41,39 @@ impl Coordinator {
         request: Request,
         get: GetRequest,
         quorum: Quorum,
-        mut admitted: Admitted,
+        admitted: Admitted,
         fast_read_took: Duration,
     ) -> Result<Answer, RequestError> {
-        let task = Task::begin(self, request, get.key.clone(), |link| &link.reads)?;
-        let plan = task.read_plan(self, purpose, &get, quorum, fast_read_took).map_err(invalid)?;
+        let mut merged = self.read_once(purpose, &request, &get, quorum, admitted, fast_read_took).await?;
+        for _ in 0..MAX_REREADS {
+            if !merged.is_doubtful {
+                break;
+            }
+            merged = self.read_once(purpose, &request, &get, quorum, self.admission.admit(0)?, fast_read_took).await?;
+        }
+        Ok(merged.answer)
+    }
+
+    async fn read_once(
+        self: &Arc<Self>,
+        purpose: ReadFor,
+        request: &Request,
+        get: &GetRequest,
+        quorum: Quorum,
+        mut admitted: Admitted,
+        fast_read_took: Duration,
+    ) -> Result<Merged, RequestError> {
+        let task = Task::begin(self, request.clone(), get.key.clone(), |link| &link.reads)?;
+        let plan = task.read_plan(self, purpose, get, quorum, fast_read_took).map_err(invalid)?;
         self.counters.reads_coordinated.add(1);
         let ((reply, answer), coordinator) = (oneshot::channel(), Arc::clone(self));
         // The request holds its admission until the last repair has ended.
         let work = async move { task.read_and_repair(&coordinator, plan, &mut admitted, reply).await };
         let answer = self.cluster.tasks.run_until_answered(work.boxed(), answer).await;
-        let answer = answer.unwrap_or_else(|| Err(RequestError::Internal("the read has ended early".to_owned())))?;
-        tracing::debug!(key = ?get.key, met = answer.met, counted = ?answer.counted, "coordinated a read");
-        Ok(answer)
+        let merged = answer.unwrap_or_else(|| Err(RequestError::Internal("the read has ended early".to_owned())))?;
+        let Answer { met, counted, .. } = &merged.answer;
+        tracing::debug!(key = ?get.key, met, ?counted, "coordinated a read");
+        Ok(merged)
     }
 
     /// The primaries for which other nodes hold hints.
@@ -115,7 +145,7 @@ impl Task {
         coordinator: &Coordinator,
         plan: GetPlan,
         admitted: &mut Admitted,
-        reply: oneshot::Sender<Result<Answer, RequestError>>,
+        reply: oneshot::Sender<Result<Merged, RequestError>>,
     ) {
         let (mut machine, mut actions) = GetMachine::start(plan);
         let mut running = CallsInFlight::new(self.begun);
@@ -132,7 +162,8 @@ impl Task {
                     }
                     Action::Answer(answer) => {
                         coordinator.count_hedges(&answer.replicas);
-                        drop(reply.take().map(|reply| reply.send(Ok(answer))));
+                        let is_doubtful = machine.is_doubtful(&answer);
+                        drop(reply.take().map(|reply| reply.send(Ok(Merged { answer, is_doubtful }))));
                     }
                 }
             }

@@ -6,7 +6,7 @@
 //! There can be any number of dead keys between two live keys. So in each step, a node sends what it can read in its share of
 //! the time ([`crate::local_store::listing`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -98,7 +98,7 @@ impl Coordinator {
     }
 
     async fn merge_outlines(
-        &self,
+        self: &Arc<Self>,
         request: &Request,
         keys: &KeysRequest,
         records: usize,
@@ -116,7 +116,11 @@ impl Coordinator {
         };
         let replies = self.gather_outlines(request, &scope, state, &list).await?;
         let listed: Vec<ListReply> = replies.into_iter().map(|(_, reply)| reply).collect();
-        Ok(merge_pages(ring.read(), keys, &listed, self.cluster.expiry_time().now))
+        let now = self.cluster.expiry_time().now;
+        let mut merged = MergedPages::of(keys, &listed, now);
+        let differing = merged.objects.iter_mut().filter(|(key, _)| merged.differing.contains(*key)).collect();
+        self.drop_late_attempts(request, &keys.bucket, differing).await;
+        Ok(merged.into_page(ring.read(), keys, now))
     }
 }
 
@@ -124,28 +128,43 @@ pub(super) fn horizon_of<'a>(listed: impl Iterator<Item = &'a ListReply>) -> Hor
     Horizon::of(listed.map(|reply| (reply.keys.last().map(|(key, _)| key), reply.more)), Direction::Ascending)
 }
 
-fn merge_pages(layout: &Layout, request: &KeysRequest, listed: &[ListReply], now: WallTime) -> KeysPage {
-    let horizon = horizon_of(listed.iter());
-    // All strict keys stay in the page, because a tombstone that is not chosen can hide a value.
-    let is_strict = request.bucket.properties().uses_paxos();
-    // Merge only keys that may be live on some node. A key that is dead on every node is dead.
-    let may_live =
-        listed.iter().flat_map(|reply| &reply.keys).filter(|(_, outline)| is_strict || outline.may_be_present(now));
-    let may_live = may_live.map(|(key, _)| key).filter(|key| horizon.includes(key));
-    let mut merged: BTreeMap<Bytes, Object> = may_live.map(|key| (key.clone(), Object::default())).collect();
-    for (key, outline) in listed.iter().flat_map(|reply| &reply.keys) {
-        if let Some(object) = merged.get_mut(key) {
+/// The replies of a step, as one outline for each key that may be live.
+struct MergedPages {
+    horizon: Horizon,
+    objects: BTreeMap<Bytes, Object>,
+    /// The keys whose copies have different clocks.
+    differing: BTreeSet<Bytes>,
+}
+
+impl MergedPages {
+    fn of(request: &KeysRequest, listed: &[ListReply], now: WallTime) -> MergedPages {
+        let horizon = horizon_of(listed.iter());
+        let outlines = || listed.iter().flat_map(|reply| &reply.keys);
+        let is_strict = request.bucket.properties().uses_paxos();
+        // Merge only keys that may be live on some node. A key that is dead on every node is dead.
+        let may_live = outlines().filter(|(_, outline)| is_strict || outline.may_be_present(now));
+        let may_live = may_live.map(|(key, _)| key).filter(|key| horizon.includes(key));
+        let mut objects: BTreeMap<Bytes, Object> = may_live.map(|key| (key.clone(), Object::default())).collect();
+        let mut differing = BTreeSet::new();
+        for (key, outline) in outlines() {
+            let Some(object) = objects.get_mut(key) else { continue };
+            if !object.is_unwritten() && object.clock() != outline.clock() {
+                differing.insert(key.clone());
+            }
             object.merge(outline);
         }
+        MergedPages { horizon, objects, differing }
     }
-    let kind = ValueKind::of_bucket(layout, &request.bucket);
-    let live: Vec<Bytes> = merged
-        .into_iter()
-        .filter(|(_, object)| is_strict || !object.present(kind, now).is_empty())
-        .map(|(key, _)| key)
-        .collect();
-    let next = if live.len() > request.limit { live.get(request.limit - 1).cloned() } else { horizon.last().cloned() };
-    KeysPage { keys: live.into_iter().take(request.limit).collect(), next }
+
+    fn into_page(self, layout: &Layout, request: &KeysRequest, now: WallTime) -> KeysPage {
+        // All strict keys stay in the page, because a tombstone that is not chosen can hide a value.
+        let is_strict = request.bucket.properties().uses_paxos();
+        let kind = ValueKind::of_bucket(layout, &request.bucket);
+        let live = self.objects.into_iter().filter(|(_, object)| is_strict || !object.present(kind, now).is_empty());
+        let live: Vec<Bytes> = live.map(|(key, _)| key).collect();
+        let next = if live.len() > request.limit { live.get(request.limit - 1) } else { self.horizon.last() }.cloned();
+        KeysPage { keys: live.into_iter().take(request.limit).collect(), next }
+    }
 }
 
 #[cfg(test)]
@@ -220,12 +239,9 @@ mod tests {
         };
         let page = |limit, listed: &[ListReply]| {
             let (bucket, prefix, after) = ("b".parse().unwrap(), Bytes::new(), None);
-            let page = merge_pages(
-                &three(),
-                &KeysRequest { prefix, after, limit, ..KeysRequest::new(bucket) },
-                listed,
-                WallTime(2_000),
-            );
+            let request = KeysRequest { prefix, after, limit, ..KeysRequest::new(bucket) };
+            let now = WallTime(2_000);
+            let page = MergedPages::of(&request, listed, now).into_page(&three(), &request, now);
             (page.keys, page.next)
         };
         let dead = true;

@@ -189,7 +189,7 @@ impl Coordinator {
                 put.context = (!object.is_unwritten()).then(|| context_of(&found.ring, &put.key, seen));
             }
         } else if put.context.is_none() && removes(&put) {
-            put.context = self.context_to_delete(request, &put).await?;
+            put.context = self.context_to_delete(request, &mut put).await?;
         }
         Ok(put)
     }
@@ -210,10 +210,12 @@ impl Coordinator {
     /// A repeated delete gets no context. Its coordinator may not have seen the first attempt, and a new context would
     /// then delete values that were written after that attempt (R7). Instead, a read with repair makes a quorum store
     /// the first attempt. If that read lacks the first attempt, no quorum has it, and the delete counts as new.
+    ///
+    /// A late first attempt would get a new context too. If the key may have dropped its receipt, it is judged like a retry.
     async fn context_to_delete(
         self: &Arc<Self>,
         request: &Request,
-        put: &PutRequest,
+        put: &mut PutRequest,
     ) -> Result<Option<Bytes>, RequestError> {
         let mut found = self.read_key_of(request, put).await?;
         let kind = ValueKind::of(found.ring.read(), &put.key);
@@ -225,6 +227,9 @@ impl Coordinator {
             }
         }
         let object = found.answer.object;
+        if object.may_have_crowded_out(put.request_id) {
+            self.mark_as_retry(request, put);
+        }
         let time = ExpiryTime::agreed(self.cluster.expiry_time().now);
         let seen = kind.context(&object, &time);
         Ok((!object.is_unwritten()).then(|| context_of(&found.ring, &put.key, seen)))

@@ -20,11 +20,7 @@ impl Coordinator {
     }
 
     /// Marks a first attempt as a retry if it has waited for this node during a stall. Its client has probably retried it
-    /// elsewhere, and the key keeps too few receipts for all writes that can wait for one node.
-    ///
-    /// Conditional writes and updates of typed keys stay unmarked, because they are not retried while their first primary is
-    /// silent. A write whose quorum is below a majority also stays unmarked, because a retry has to read a majority.
-    /// Strict keys have their own memory of requests.
+    /// elsewhere, and this node has missed the receipt.
     pub(super) fn mark_if_delayed(
         &self,
         request: &Request,
@@ -32,15 +28,23 @@ impl Coordinator {
         stall_ended: Option<WallTime>,
     ) -> PutRequest {
         let Some(stall_ended) = stall_ended else { return put };
-        let is_delayed = put.request_id.date().is_some_and(|date| date < stall_ended);
+        if put.request_id.date().is_some_and(|date| date < stall_ended) && !fault::is_on(Fault::TrustDelayedAttempt) {
+            self.mark_as_retry(request, &mut put);
+        }
+        put
+    }
+
+    /// Conditional writes and updates of typed keys stay unmarked, because they are not retried while their first primary is
+    /// silent. A write whose quorum is below a majority also stays unmarked, because a retry has to read a majority.
+    /// Strict keys have their own memory of requests.
+    pub(super) fn mark_as_retry(&self, request: &Request, put: &mut PutRequest) {
         let bucket = put.key.bucket().properties();
         let is_plain = put.condition.is_none() && !bucket.has_entries() && !bucket.uses_paxos();
         let copies = request.ring.read().replicas_of(put.key.bucket());
-        let has_majority = self.write_quorum(request, &put).is_ok_and(|quorum| quorum.has_majority_of(copies));
-        if is_delayed && is_plain && has_majority && !fault::is_on(Fault::TrustDelayedAttempt) {
+        let has_majority = self.write_quorum(request, put).is_ok_and(|quorum| quorum.has_majority_of(copies));
+        if is_plain && has_majority {
             put.options.first_attempt = false;
         }
-        put
     }
 
     /// Whether the write could take effect twice if this node's copy lacks an earlier attempt. A plain write with an undated

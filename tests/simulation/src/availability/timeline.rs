@@ -32,8 +32,8 @@ pub struct Timeline {
     closed: BTreeMap<Partition, SimTime>,
     /// When tombstone GC or a lost disk first took a copy of each key.
     dropped: BTreeMap<ObjectKey, SimTime>,
-    /// For each key, when a disk has synced a write from another region.
-    foreign_writes: BTreeMap<ObjectKey, Vec<SimTime>>,
+    /// For each key, when a disk has synced a conditional write beside a write from another region.
+    foreign_rivals: BTreeMap<ObjectKey, Vec<SimTime>>,
     lost_packets: Vec<(SimTime, Link)>,
     /// When a disk has synced an intent, with the coordinator of that intent.
     intents: Vec<(SimTime, HostId)>,
@@ -92,8 +92,8 @@ impl Timeline {
         self.dropped.entry(key.clone()).or_insert(now);
     }
 
-    pub fn foreign_write_synced(&mut self, key: &ObjectKey, now: SimTime) {
-        self.foreign_writes.entry(key.clone()).or_default().push(now);
+    pub fn foreign_rival_met(&mut self, key: &ObjectKey, now: SimTime) {
+        self.foreign_rivals.entry(key.clone()).or_default().push(now);
     }
 
     pub fn packet_lost(&mut self, link: Link, now: SimTime) {
@@ -135,8 +135,8 @@ impl Timeline {
         self.dropped.get(key).is_some_and(|at| at.0 <= by)
     }
 
-    pub(super) fn has_foreign_write(&self, key: &ObjectKey, during: &RangeInclusive<u64>) -> bool {
-        self.foreign_writes.get(key).is_some_and(|times| times.iter().any(|at| during.contains(&at.0)))
+    pub(super) fn has_foreign_rival(&self, key: &ObjectKey, during: &RangeInclusive<u64>) -> bool {
+        self.foreign_rivals.get(key).is_some_and(|times| times.iter().any(|at| during.contains(&at.0)))
     }
 
     /// How many losses between these hosts can have delayed a request.

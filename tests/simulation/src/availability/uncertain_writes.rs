@@ -33,7 +33,7 @@ impl Circumstances<'_> {
                 first_of([
                     (PLAIN_RIVAL, has_plain_rival),
                     (TWO_COORDINATORS, self.was_disturbed(request, placement)),
-                    (FOREIGN_RIVAL, self.timeline.has_foreign_write(&request.key, &request.during)),
+                    (FOREIGN_RIVAL, self.timeline.has_foreign_rival(&request.key, &request.during)),
                 ])
             }
             _ => None,

@@ -286,6 +286,15 @@ impl Ledger {
         }
     }
 
+    /// A replica drops an attempt of a replaced write, if its key no longer has the write's receipt (R38).
+    pub fn late_attempts_dropped(&mut self, name: &ObjectKey, object: &Object) {
+        let Some(key) = self.keys.get(name) else { return };
+        let is_dropped = |dot: &&Dot| object.clock().covers(dot) && !object.has(dot);
+        let has_lost_receipt = |dot: &&Dot| self.retries.is_dropped(name, key.dots[dot].request, object);
+        let dropped: Vec<Dot> = key.current.iter().filter(is_dropped).filter(has_lost_receipt).copied().collect();
+        dropped.iter().for_each(|dot| self.retry_dropped(name, dot));
+    }
+
     pub fn own_counter_synced(&mut self, directory: DirectoryId, own: &OwnCounter) {
         self.note_synced(History { directory, birth: own.birth }, own.counter);
     }

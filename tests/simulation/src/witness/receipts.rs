@@ -17,6 +17,12 @@ impl Retries {
         self.0.get(key).is_some_and(|receipts| receipts.contains_key(attempt))
     }
 
+    /// Whether the request has had a receipt, which the object lacks.
+    pub fn is_dropped(&self, key: &ObjectKey, request: RequestId, object: &Object) -> bool {
+        let mut receipts = self.0.get(key).into_iter().flat_map(BTreeMap::keys);
+        receipts.any(|receipt| receipt.request == request && object.receipts().all(|kept| kept != *receipt))
+    }
+
     /// Returns a retry that the object has forgotten.
     pub fn forgotten_by(&mut self, key: &ObjectKey, object: &Object) -> Option<RequestId> {
         let receipts = self.0.entry(key.clone()).or_default();

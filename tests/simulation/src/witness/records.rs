@@ -39,7 +39,7 @@ impl Witness {
         self.ledger().stored(key, after.object.clock());
         if self.names.region().is_some() {
             self.shipments.synced.entry((host, key.clone())).or_default().merge(after.object.clock());
-            self.note_foreign_write(key, before, &after.object);
+            self.note_foreign_rival(key, before, &after.object);
         }
         if let Some(own) = &after.own_counter {
             self.ledger().own_counter_synced(self.disks[host.0].directory, own);
@@ -53,17 +53,20 @@ impl Witness {
                 self.check_last_write_wins(host, key, &before.object, &after.object, &new_siblings);
             }
         }
+        self.ledger().late_attempts_dropped(key, &after.object);
         self.check_object(key, &after.object, &format!("the disk of {}", self.names.host(host)));
         self.check_resurrection(host, key, &after.object);
         self.check_arrival_after_removal(host, key, &after.object);
     }
 
-    fn note_foreign_write(&mut self, key: &ObjectKey, before: Option<&HeldRecord>, after: &Object) {
+    /// Notes a conditional write that is stored beside a write from another region, so that neither has seen the other.
+    fn note_foreign_rival(&mut self, key: &ObjectKey, before: Option<&HeldRecord>, after: &Object) {
         let is_new = |sibling: &&Sibling| before.is_none_or(|before| !before.object.clock().covers(&sibling.dot));
+        let is_conditional = |sibling: &Sibling| self.conditional_writes.contains_key(&sibling.request);
         let is_foreign =
             |sibling: &Sibling| self.disks.iter().all(|disk| disk.directory != sibling.dot.history.directory);
-        if after.siblings().iter().filter(is_new).any(is_foreign) {
-            self.timeline.foreign_write_synced(key, time::now());
+        if after.siblings().iter().filter(is_new).any(is_conditional) && after.siblings().iter().any(is_foreign) {
+            self.timeline.foreign_rival_met(key, time::now());
         }
     }
 
@@ -107,7 +110,8 @@ impl Witness {
         }
     }
 
-    /// Checks that a new write replaces everything that its coordinator held, and has a later timestamp (R6).
+    /// Checks that a new write replaces everything that its coordinator held, and has a later timestamp (R6). A write that may
+    /// be a late attempt replaces only what its writer has seen (R38).
     fn check_last_write_wins(
         &mut self,
         host: HostId,
@@ -120,7 +124,7 @@ impl Witness {
         let all_replaced = before.siblings().iter().all(|old| after.siblings().iter().all(|new| new.dot != old.dot));
         for sibling in new_siblings {
             let is_later = greatest.is_none_or(|greatest| sibling.stamp > greatest);
-            if !is_later || !all_replaced {
+            if !is_later || !(all_replaced || before.may_have_crowded_out(sibling.request)) {
                 let what = format!(
                     "{}: {} has not replaced what {} held, or its timestamp is not later",
                     names::key(key),

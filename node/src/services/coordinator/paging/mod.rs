@@ -3,6 +3,7 @@
 //! `replica.rs` makes the calls, `peers.rs` tells the core who is up, and `named.rs` reads keys from the nodes that have
 //! named them.
 
+mod late_attempts;
 mod named;
 mod peers;
 mod replica;

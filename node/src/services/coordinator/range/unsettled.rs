@@ -34,12 +34,16 @@ impl RangeRead<'_> {
             .full_read(ReadFor::Get, request.clone(), get, quorum, node.admission.admit(0)?, Duration::ZERO)
             .await?;
         let mut answer = node.found(request, quorum, answer)?.answer;
+        let read = answer.object.clock().clone();
         answer.object.merge(&hinted);
         let merged = Fingerprint::of(answer.object.clock());
         let is_unread =
             |copy: &&NamedCopy| copy.is_primary && copy.fingerprint != merged && !answer.has_merged(copy.node);
         let primaries = named.iter().filter(is_unread).map(|copy| copy.node).collect();
         answer.object.merge(&self.read_copies(&key, primaries).await?);
+        if *answer.object.clock() != read {
+            node.drop_late_attempts(request, key.bucket(), vec![(key.key(), &mut answer.object)]).await;
+        }
         Ok(answer.object)
     }
 

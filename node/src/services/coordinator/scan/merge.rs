@@ -4,7 +4,7 @@
 //! value of the first. So the outlines are always merged *into* the objects that have values, and an entry is returned only if
 //! none of its values comes from an outline.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use starling_core::clock::Dot;
@@ -24,6 +24,8 @@ pub(super) struct Merge {
     newer: BTreeMap<Bytes, Vec<(NodeId, Object)>>,
     fetched: BTreeMap<Bytes, Object>,
     needs_values: bool,
+    /// The keys whose copies have different clocks.
+    pub differing: BTreeSet<Bytes>,
 }
 
 impl Merge {
@@ -32,6 +34,7 @@ impl Merge {
             end_before(&mut own, key_after(last));
         }
         let mut newer: BTreeMap<Bytes, Vec<(NodeId, Object)>> = BTreeMap::new();
+        let mut differing = BTreeSet::new();
         for (node, reply) in listed {
             let mut records = own.records.iter().peekable();
             let outlines =
@@ -39,12 +42,16 @@ impl Merge {
             for (key, outline) in outlines {
                 while records.next_if(|(held, _)| *held < key).is_some() {}
                 let record = records.next_if(|(held, _)| *held == key);
+                let known = record.map(|(_, object)| object).or_else(|| Some(&newer.get(&key)?.first()?.1));
+                if known.is_some_and(|known| known.clock() != outline.clock()) {
+                    differing.insert(key.clone());
+                }
                 if !record.is_some_and(|(_, object)| object.clock().covers_all(outline.clock())) {
                     newer.entry(key).or_default().push((node, outline));
                 }
             }
         }
-        Merge { held: own, newer, fetched: BTreeMap::new(), needs_values }
+        Merge { held: own, newer, fetched: BTreeMap::new(), needs_values, differing }
     }
 
     /// For each replica, the first keys, up to `most`, for which it has a value that this node needs.

@@ -100,7 +100,12 @@ impl ScanRead<'_> {
             let objects = self.node.replica(&self.request, node).fetch(keys, step.bytes).await;
             merge.add_values(objects.map_err(|failure| StepError::Lost(node, failure))?);
         }
-        Ok(merge.finish())
+        let differing = std::mem::take(&mut merge.differing);
+        let mut scanned = merge.finish();
+        let records = scanned.records.iter_mut().map(|(key, object)| (&*key, object));
+        let differing = records.filter(|(key, _)| differing.contains(*key)).collect();
+        self.node.drop_late_attempts(&self.request, &step.bucket, differing).await;
+        Ok(scanned)
     }
 
     /// Only the first record can exceed the bytes that the page has reserved.

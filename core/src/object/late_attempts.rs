@@ -1,0 +1,81 @@
+//! Late attempts whose receipts the key has dropped (R38).
+//!
+//! A node that is cut off can hold more first attempts of a hot key than the key has [receipts](crate::request). So each
+//! replica logs the receipts that it drops, outside of the record. The log is local, and only its replica can act on it:
+//!
+//! 1. A sibling is *doubtful* if it is so old that its receipt may have been dropped.
+//! 2. After a merge, a replica looks up its doubtful siblings. It supersedes those whose write has been replaced.
+//! 3. A get that has found a doubtful sibling on too few replicas repairs them, and then reads again. A majority has stored
+//!    the retry, so one of the repaired replicas has the receipt.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Object, Sibling};
+use crate::clock::{Clock, Dot};
+use crate::fault::{self, Fault};
+use crate::ids::RequestId;
+use crate::request::{RECEIPT_AGE, RequestTrace, ValueHash};
+use crate::wall::WallTime;
+
+/// An entry of a replica's log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DroppedReceipt {
+    pub trace: RequestTrace,
+    /// The clock of the object that has dropped the receipt. The entry says nothing about an older copy, or about another key.
+    pub clock: Clock,
+}
+
+impl DroppedReceipt {
+    /// A replica keeps an entry until it logs a receipt that is this much younger.
+    pub const AGE: Duration = Duration::from_hours(7 * 24);
+
+    /// Whether the object includes an attempt of this write, or its replacement.
+    pub fn is_of(&self, request: RequestId, value_hash: ValueHash, object: &Object) -> bool {
+        let is_same_write = (self.trace.request, self.trace.value_hash) == (request, value_hash);
+        is_same_write && object.clock().covers_all(&self.clock) && !fault::is_on(Fault::ForgetRetries)
+    }
+}
+
+impl Sibling {
+    /// Whether the write has a dated id, and began no later than `horizon`. Either of two clocks may say so.
+    pub fn began_by(&self, horizon: Option<WallTime>) -> bool {
+        self.request.date().is_some_and(|date| Some(date.min(self.stamp.wall())) <= horizon)
+    }
+}
+
+impl Object {
+    /// The key may have dropped the receipts of writes that began up to this time.
+    pub fn receipt_horizon(&self) -> Option<WallTime> {
+        let expired = self.greatest_stamp().map(|newest| newest.wall().before(RECEIPT_AGE));
+        expired.max(self.requests().crowded_out_until())
+    }
+
+    /// Whether newer retries may have taken the place of this request's receipt.
+    pub fn may_have_crowded_out(&self, request: RequestId) -> bool {
+        request.date().is_some_and(|date| Some(date) <= self.requests().crowded_out_until())
+    }
+
+    /// The siblings to look up in the log. An only sibling has replaced all other writes, so it has to stay.
+    pub fn doubtful_siblings(&self) -> impl Iterator<Item = &Sibling> {
+        let horizon = (self.siblings().len() > 1).then(|| self.receipt_horizon()).flatten();
+        self.siblings().iter().filter(move |sibling| sibling.began_by(horizon))
+    }
+
+    /// The object without the attempts of replaced writes. None if it has no such attempt, or nothing else. The change takes
+    /// `dot`, because replicas compare only clocks.
+    pub(crate) fn without_late_attempts(&self, logged: &[DroppedReceipt], dot: Dot) -> Option<Object> {
+        let is_replaced = |receipt: &&DroppedReceipt| self.siblings().iter().all(|live| live.trace() != receipt.trace);
+        let is_late = |sibling: &Sibling| {
+            logged.iter().filter(is_replaced).any(|receipt| receipt.is_of(sibling.request, sibling.value_hash, self))
+        };
+        if !self.siblings().iter().any(is_late) || self.siblings().iter().all(is_late) {
+            return None;
+        }
+        let mut after = self.clone();
+        after.replace(is_late, std::iter::empty());
+        after.parts_mut().clock.advance(dot.history, dot.counter);
+        Some(after)
+    }
+}

@@ -1,0 +1,44 @@
+//! Keeps late attempts of retried writes out of a page (R38). Only a replica can tell such an attempt from a concurrent write.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::object::Object;
+use starling_core::quorum::Level;
+use starling_proto::data::GetRequest;
+
+use super::in_time;
+use crate::services::coordinator::{Coordinator, Request};
+
+/// A frozen primary delays a step by this much at most.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+impl Coordinator {
+    /// Takes merged objects whose copies have differed. Those with a doubtful sibling are repaired on all primaries, and then
+    /// get what the primaries have kept. If a primary fails, they stay as they are, because the sibling may be an
+    /// acknowledged write.
+    pub(in crate::services::coordinator) async fn drop_late_attempts(
+        self: &Arc<Self>,
+        request: &Request,
+        bucket: &BucketName,
+        differing: Vec<(&Bytes, &mut Object)>,
+    ) {
+        let mut limit = None;
+        for (key, object) in differing {
+            if !bucket.properties().has_siblings() || object.doubtful_siblings().next().is_none() {
+                continue;
+            }
+            let Ok(key) = ObjectKey::new(bucket.clone(), key.clone()) else { continue };
+            let get = GetRequest { r: Level::All, pr: Level::All, wait_for_repair: true, ..GetRequest::new(key) };
+            let limit = *limit.get_or_insert_with(|| Instant::now() + PATIENCE);
+            match in_time(Some(limit), Arc::clone(self).read(request.clone(), get).boxed()).await {
+                Ok(found) => object.merge(&found.answer.object),
+                Err(_) if Instant::now() >= limit => return,
+                Err(_) => {}
+            }
+        }
+    }
+}
