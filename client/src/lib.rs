@@ -138,7 +138,7 @@ pub use get::{Fetched, Get};
 pub use keys::Keys;
 pub use listing::{BucketListing, Listing};
 pub use locks::{Acquire, LockGuard, LockState, Locks};
-pub use many::{DEFAULT_BULK_CONCURRENCY, DEFAULT_CONCURRENCY, KeyedRequest, Many};
+pub use many::{DEFAULT_BULK_CONCURRENCY, DEFAULT_CONCURRENCY, KeyedRequest, Many, Outcomes};
 pub use put::{Delete, MAX_PAYLOAD_BYTES, Put, Stored, new_request_id};
 pub use router::bulk::Batcher;
 /// Only the types named under [Stability](crate#stability) are stable. The rest of `core` can change in any release.

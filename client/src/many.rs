@@ -7,6 +7,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::future::IntoFuture;
 use std::hash::BuildHasher as _;
+use std::ops::{Deref, DerefMut};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -79,11 +80,72 @@ where
     R::Output: Send,
     R::IntoFuture: Send,
 {
-    type Output = Vec<R::Output>;
+    type Output = Outcomes<R::Output>;
     type IntoFuture = BoxFuture<'a, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        self.outcomes().collect().boxed()
+        self.outcomes().collect().map(Outcomes).boxed()
+    }
+}
+
+/// The results of a [`Many`], in the order of its requests. It works like a `Vec`, but the compiler warns if it is ignored:
+///
+/// ```compile_fail
+/// #![deny(unused_must_use)]
+/// # fn main() {}
+/// async fn restock(stock: starling_client::Bucket) {
+///     stock.put_many([("apples", "30")]).await;
+/// }
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use = "each request can have failed: check each result, or call `into_result()?`"]
+pub struct Outcomes<T>(Vec<T>);
+
+impl<T, E> Outcomes<Result<T, E>> {
+    /// All values, if all requests have succeeded.
+    ///
+    /// # Errors
+    /// The first error. The other requests were sent too, and may have succeeded.
+    pub fn into_result(self) -> Result<Vec<T>, E> {
+        self.0.into_iter().collect()
+    }
+}
+
+impl<T> From<Outcomes<T>> for Vec<T> {
+    fn from(outcomes: Outcomes<T>) -> Vec<T> {
+        outcomes.0
+    }
+}
+
+impl<T> Deref for Outcomes<T> {
+    type Target = Vec<T>;
+
+    fn deref(&self) -> &Vec<T> {
+        &self.0
+    }
+}
+
+impl<T> DerefMut for Outcomes<T> {
+    fn deref_mut(&mut self) -> &mut Vec<T> {
+        &mut self.0
+    }
+}
+
+impl<T> IntoIterator for Outcomes<T> {
+    type Item = T;
+    type IntoIter = std::vec::IntoIter<T>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter()
+    }
+}
+
+impl<'a, T> IntoIterator for &'a Outcomes<T> {
+    type Item = &'a T;
+    type IntoIter = std::slice::Iter<'a, T>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.iter()
     }
 }
 
@@ -258,7 +320,7 @@ mod tests {
         let log = Arc::new(Mutex::default());
         let logged = |(number, key)| Logged { key, number, log: Arc::clone(&log) };
         let many = Many::from(keys.iter().copied().enumerate().map(logged).collect::<Vec<_>>()).at_once(at_once);
-        assert_eq!(many.await, (0..keys.len()).collect::<Vec<_>>(), "in their order");
+        assert_eq!(*many.await, (0..keys.len()).collect::<Vec<_>>(), "in their order");
         Arc::into_inner(log).unwrap().into_inner().unwrap()
     }
 

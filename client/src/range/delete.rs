@@ -97,7 +97,7 @@ impl DeleteRange {
         while let Some(Page { entries, next, may_be_incomplete }) = pages.try_next().await? {
             progress.counts.may_be_incomplete |= may_be_incomplete;
             let deletes: Vec<Delete> = entries.iter().map(|entry| self.delete_of(entry)).collect();
-            progress.add(Many::from(deletes).await)?;
+            progress.add(Many::from(deletes).await.into())?;
             self.range.request.range.after = next.map(Cursor::into_key);
         }
         Ok(())

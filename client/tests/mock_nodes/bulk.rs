@@ -105,8 +105,8 @@ async fn requests_with_different_quorums_share_no_call() {
     let cluster = cluster(1, PATIENCE, accept).await;
     let (bucket, keys) =
         (&cluster.bucket, [("a", Level::One), ("b", Level::All), ("c", Level::One), ("d", Level::All)]);
-    Many::from(Vec::from(keys.map(|(key, w)| bucket.put(key, "v").w(w)))).await;
-    Many::from(Vec::from(keys.map(|(key, r)| bucket.get(key).r(r)))).await;
+    Many::from(Vec::from(keys.map(|(key, w)| bucket.put(key, "v").w(w)))).await.into_result().unwrap();
+    drop(Many::from(Vec::from(keys.map(|(key, r)| bucket.get(key).r(r)))).await);
     let keys_of = |call: Call| call.keys.iter().map(|key| char::from(key.key()[0])).collect();
     let mut calls: Vec<String> = cluster.calls().into_iter().map(keys_of).collect();
     calls.sort();

@@ -70,7 +70,7 @@ async fn a_bulk_request_is_counted_with_its_level_and_with_the_outcome_of_a_fail
     let writes = json!({ "writes": [{ "key": "alice", "value": "figs" }] }).to_string();
     http.send("POST", &format!("{PUT_MANY}&w=all&sloppy=true"), &[], writes).await.expect(200);
     http.send("POST", &format!("{GET_MANY}&r=all"), &[], r#"{"keys":["alice"]}"#).await.expect(200);
-    carts.get_many((0..20).map(|key| key.to_string())).each(|get| get.r(level("all"))).await;
+    drop(carts.get_many((0..20).map(|key| key.to_string())).each(|get| get.r(level("all"))).await);
     for labels in [
         r#"outcome="outcome_unknown",protocol="http",verb="put_many""#,
         r#"outcome="quorum_not_met",protocol="http",verb="get_many""#,
