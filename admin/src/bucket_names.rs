@@ -63,9 +63,10 @@ pub fn key_command(verb: &str, key: &ObjectKey) -> String {
 }
 
 /// The advice for an application that does not want to resolve siblings.
-pub fn how_to_overwrite(bucket: &str) -> String {
+pub fn how_to_overwrite(bucket: &NamedBucket) -> String {
+    let of_type = bucket.bucket_type.map(|bucket_type| format!(" --type {bucket_type}")).unwrap_or_default();
     format!(
-        "if the last write should always win, run `starling bucket overwrite {}`",
-        Blob::of_text(bucket).shell_word()
+        "if the last write should always win, run `starling bucket overwrite {}{of_type}`",
+        Blob::of_text(&bucket.name).shell_word()
     )
 }

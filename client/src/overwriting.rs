@@ -17,7 +17,9 @@ impl Bucket {
     /// Makes the bucket last-write-wins, so that a put needs no context and a get never returns siblings. New values expire
     /// after `ttl`; with `None`, the bucket keeps its TTL. Returns whether this call has changed something.
     ///
-    /// An ordered bucket and the plain bucket of the same name share their mode, so both change. Each has its own TTL.
+    /// An ordered bucket and the plain bucket of the same name share their mode, but not their TTL. So the call fails with
+    /// [`ErrorKind::Invalid`] if the other bucket has keys. After a call for the ordered bucket, the plain bucket refuses values
+    /// until it gets this call too.
     ///
     /// Call it at each start of an application. Many processes may call it at once. It returns when the reachable nodes use
     /// the change. The members vote on the change, so an attempt may take up to 25 s. The client's timeout limits only the retries.

@@ -359,6 +359,13 @@ impl Settings {
         register.is_some_and(|register| register.text.as_deref() == Some("on"))
     }
 
+    /// Whether only the ordered bucket of this name has asked for last-write-wins. The plain bucket shares that mode, and
+    /// would lose concurrent writes that its writers expect as siblings. So it takes no values while it has that mode.
+    pub fn forbids_overwriting(&self, bucket: &BucketName) -> bool {
+        let register = self.0.get(bucket).and_then(|registers| registers.get(AnySetting::OVERWRITES_FOR));
+        register.is_some_and(|register| register.text.is_some())
+    }
+
     /// The buckets that are backed up, each with the time through which its last backup is complete. A backup needs the feed,
     /// so a bucket whose feed is off does not count.
     pub fn backup_times(&self) -> impl Iterator<Item = (&BucketName, WallTime)> {
@@ -459,7 +466,7 @@ impl Settings {
     }
 }
 
-/// Whether a setting makes its bucket count towards [`MAX_BUCKETS`]. The mark of a restore does not, because it is never cleared.
+/// Whether a setting makes its bucket count towards [`MAX_BUCKETS`]. A mark does not, because users do not clear it.
 fn takes_room(name: &str, text: Option<&str>) -> bool {
-    text.is_some() && name != AnySetting::RESTORED
+    text.is_some() && !AnySetting::is_mark(name)
 }

@@ -9,7 +9,7 @@ use starling_core::datatype::{MAX_ENTRIES, MAX_ENTRY_BYTES};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::control::{BucketRefusals, KeyLimit};
 
-use crate::bucket_names::{how_to_overwrite, key_command};
+use crate::bucket_names::{NamedBucket, how_to_overwrite, key_command};
 use crate::declaration::Viewer;
 use crate::doctor::Problem;
 use crate::doctor::probe::NodeProbe;
@@ -76,7 +76,7 @@ fn how_to_resolve(bucket: &BucketName, key: Option<&ObjectKey>) -> String {
     format!(
         "{}; then have the application write with the context of its last read; {}",
         resolve.as_deref().unwrap_or(WITHOUT_KEY),
-        how_to_overwrite(bucket.as_str())
+        how_to_overwrite(&NamedBucket::of(bucket))
     )
 }
 

@@ -124,10 +124,10 @@ impl Report for WriteReport {
     }
 }
 
-/// The last clause of the advice about siblings. `bucket overwrite` changes the rules of the plain bucket.
+/// The last clause of the advice about siblings.
 pub fn overwrite_advice(bucket: &NamedBucket) -> String {
     match bucket.properties().rules {
-        RulesSource::Own | RulesSource::PlainBucket => format!("; {}", how_to_overwrite(&bucket.name)),
+        RulesSource::Own | RulesSource::PlainBucket => format!("; {}", how_to_overwrite(bucket)),
         RulesSource::Cluster => String::new(),
     }
 }

@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use super::{InvalidSetting, Setting};
+use crate::name::BucketType;
 
 /// Any setting of a bucket.
 ///
@@ -23,6 +24,9 @@ pub enum AnySetting {
     Restored,
     /// Like [`AnySetting::LastBackup`], but only continuous backups set it, and only for tables.
     LastContinuousBackup,
+    /// The type that alone has asked for the sibling mode of this plain bucket. Nodes set it, and reports do not list it.
+    /// See [`Settings::forbids_overwriting`](super::Settings::forbids_overwriting).
+    OverwritesFor,
 }
 
 /// Why a change of [`AnySetting`] was rejected.
@@ -39,6 +43,8 @@ pub enum SettingError {
     Restored(String),
     #[error("last_continuous_backup={0} is not a number of milliseconds")]
     LastContinuousBackup(String),
+    #[error("overwrites_for={0} is not a bucket type")]
+    OverwritesFor(String),
 }
 
 impl AnySetting {
@@ -50,12 +56,19 @@ impl AnySetting {
     pub const RESTORED: &str = "restored";
     /// The name of [`AnySetting::LastContinuousBackup`].
     pub const LAST_CONTINUOUS_BACKUP: &str = "last_continuous_backup";
+    /// The name of [`AnySetting::OverwritesFor`].
+    pub const OVERWRITES_FOR: &str = "overwrites_for";
     /// The settings in which backups record their times.
     pub const BACKUP_TIMES: [&str; 2] = [AnySetting::LAST_BACKUP, AnySetting::LAST_CONTINUOUS_BACKUP];
 
-    /// Whether backups and restores keep this setting for themselves, so that reports leave it out.
+    /// Whether Starling keeps this setting for itself, so that reports leave it out.
     pub fn is_hidden(name: &str) -> bool {
-        AnySetting::BACKUP_TIMES.contains(&name) || name == AnySetting::RESTORED
+        AnySetting::BACKUP_TIMES.contains(&name) || AnySetting::is_mark(name)
+    }
+
+    /// Whether the setting records a past event. It outlasts a drop of its bucket, and takes no room among the settings.
+    pub fn is_mark(name: &str) -> bool {
+        name == AnySetting::RESTORED || name == AnySetting::OVERWRITES_FOR
     }
 
     /// # Errors
@@ -73,6 +86,8 @@ impl AnySetting {
             AnySetting::LastBackup => Err(SettingError::LastBackup(text.to_owned())),
             AnySetting::LastContinuousBackup => Err(SettingError::LastContinuousBackup(text.to_owned())),
             AnySetting::Restored => Err(SettingError::Restored(text.to_owned())),
+            AnySetting::OverwritesFor if text.parse::<BucketType>().is_ok() => Ok(()),
+            AnySetting::OverwritesFor => Err(SettingError::OverwritesFor(text.to_owned())),
         }
     }
 }
@@ -86,6 +101,7 @@ impl FromStr for AnySetting {
             AnySetting::LAST_BACKUP => AnySetting::LastBackup,
             AnySetting::LAST_CONTINUOUS_BACKUP => AnySetting::LastContinuousBackup,
             AnySetting::RESTORED => AnySetting::Restored,
+            AnySetting::OVERWRITES_FOR => AnySetting::OverwritesFor,
             _ => AnySetting::Basic(name.parse()?),
         })
     }

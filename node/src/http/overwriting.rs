@@ -14,9 +14,10 @@ use starling_proto::control::OverwriteError;
 use crate::http::body::Limit;
 use crate::http::error::HttpError;
 use crate::http::guard::{Authorized, peer_of};
-use crate::http::parameters::{parse_lifetime, timeout};
+use crate::http::parameters::{flag, parse_lifetime, timeout};
 use crate::http::target::{Query, bucket_of};
 use crate::http::{Answer, Api};
+use crate::services::overwriting::Types;
 use crate::support::telemetry::labels::Outcome;
 
 /// The body is a small JSON object. A larger body gets 413.
@@ -25,11 +26,12 @@ const LIMIT: Limit = Limit { bytes: 1 << 10, name: "the limit of this resource" 
 pub async fn ensure(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
     let (head, body) = request.into_parts();
     let (bucket, mut query) = (bucket_of(&head.uri)?, Query::of(&head.uri));
-    query.allow_only(&["type", "timeout"])?;
+    query.allow_only(&["type", "timeout", "both_types"])?;
+    let types = if flag(&mut query, "both_types")? == Some(true) { Types::Both } else { Types::Named };
     // The service has a deadline of its own.
     let timeout = timeout(&mut query)?.unwrap_or(Duration::MAX);
     let (body, _share) = api.incoming.receive(body, LIMIT).await?;
-    let ensuring = api.node.overwriting.ensure(&who.caller, bucket, ttl_of(&body)?);
+    let ensuring = api.node.overwriting.ensure(&who.caller, bucket, ttl_of(&body)?, types);
     match tokio::time::timeout(timeout, ensuring).await {
         Ok(Ok(_has_changed)) => Ok(StatusCode::NO_CONTENT.into_response()),
         Ok(Err(OverwriteError::Denied(denied))) => Err(HttpError::denied(denied, &peer_of(&head).channel)),

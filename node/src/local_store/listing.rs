@@ -63,6 +63,17 @@ impl<Now: Fn() -> Instant> ScanLimits<Now> {
     }
 }
 
+/// Whether this node stores a record of the bucket, even a tombstone. Ends at the first record, and blocks on the disk.
+pub fn has_records(store: &Store, bucket: &BucketName) -> Result<bool, StoreError> {
+    let ring = store.ring().ok_or(StoreError::Refused(Refusal::NotAMember))?;
+    for partition in ring.read().partitions().all() {
+        if !store.list(partition, bucket, &[], None, 1)?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Lists the first keys of several partitions, merged in key order. Blocks on the disk.
 ///
 /// A few records of each partition are read at a time, and merged. So the cost of a page depends on its length, and

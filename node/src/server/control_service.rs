@@ -15,7 +15,8 @@ use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, 
 use starling_core::name::{BucketName, NodeName, ObjectKey, RegionName, UserName};
 use starling_core::paging::Coverage;
 use starling_core::region::{
-    Findings, Holding, Inventory, LinkChange, LinkRequest, Patterns, Question, RegionId, Undelivered,
+    Findings, Holding, Inventory, LinkChange, LinkGaps, LinkOptions, LinkRequest, Patterns, Question, RegionId,
+    Undelivered, Unreplicated,
 };
 use starling_core::ring::{Epoch, LogEntry};
 use starling_core::rollback::Watermark;
@@ -48,6 +49,7 @@ use starling_proto::trace::{Span, Trace};
 use starling_proto::{ServerError, build_id};
 use tarpc::RequestName as _;
 
+use crate::local_store::listing::has_records;
 use crate::node::Node;
 use crate::runtime::chaos::Chaos;
 use crate::runtime::lock;
@@ -55,6 +57,7 @@ use crate::server::compat::backups::{RecentCalls, check_backup, check_last_backu
 use crate::server::compat::bucket_types::{KnownTypes, LogTip};
 use crate::services::coordinator::Request;
 use crate::services::coordinator::table_items::client_key;
+use crate::services::overwriting::Types;
 use crate::services::regions::Gateway;
 use crate::services::ring_change::rejoin::start_as_new_node;
 use crate::services::{closed_partitions, stats};
@@ -290,6 +293,12 @@ impl ControlService for Control {
         self.node.cluster.store.cut()
     }
 
+    async fn lacks_bucket(self, bucket: BucketName) -> bool {
+        let may_list = self.rights().allows(&Need::List(bucket.clone()));
+        let read = self.node.cluster.store.read(move |store| has_records(store, &bucket));
+        may_list && matches!(read.await, Ok(false))
+    }
+
     async fn sample_sizes(self, scope: SampleScope) -> Option<BucketSizes> {
         self.node.sizes.sampler.sizes(scope).await
     }
@@ -297,7 +306,7 @@ impl ControlService for Control {
     async fn ensure_overwriting(self, bucket: BucketName, ttl: Option<Duration>) -> Result<bool, OverwriteError> {
         let ttl =
             ttl.map(Lifetime::try_from).transpose().map_err(|error| OverwriteError::Invalid(error.to_string()))?;
-        self.node.overwriting.ensure(&self.caller, bucket, ttl).await
+        self.node.overwriting.ensure(&self.caller, bucket, ttl, Types::Named).await
     }
 
     async fn force_plan(self, dead: BTreeSet<NodeName>) -> Result<Plan, ControlError> {
@@ -374,8 +383,12 @@ impl ControlService for Control {
         self.types.adapt_regions(self.node.regions.fresh_status().await)
     }
 
-    async fn link_region(self, request: LinkRequest) -> Result<(), ControlError> {
-        self.node.regions.link(request).await
+    async fn link_gaps(self) -> Result<LinkGaps, ControlError> {
+        self.node.regions.gaps().await
+    }
+
+    async fn link_region(self, request: LinkRequest, options: LinkOptions) -> Result<(), ControlError> {
+        self.node.regions.link(request, &options).await
     }
 
     async fn change_link(self, name: RegionName, change: LinkChange) -> Result<(), ControlError> {
@@ -392,7 +405,12 @@ impl ControlService for Control {
     }
 
     async fn mark_copied(self, bucket: BucketName) -> Result<bool, ControlError> {
-        self.node.regions.mark_copied(bucket).await
+        let is_linked = self.node.regions.mark_copied(bucket.clone()).await?;
+        if bucket.properties().uses_paxos() {
+            // Any member may get the repetition of a transaction. Gossip brings the mark to the members that do not answer.
+            self.node.bucket_config.sync_members(&bucket).await?;
+        }
+        Ok(is_linked)
     }
 
     async fn drain_links(self, bucket: BucketName, directions: Directions) -> Result<Option<String>, ControlError> {
@@ -416,6 +434,11 @@ impl ControlService for Control {
     async fn link_inventory(self, buckets: Patterns) -> Result<Inventory, RegionError> {
         self.types.check_region()?;
         self.node.regions.answer_inventory(&self.caller, &buckets).await
+    }
+
+    async fn link_unreplicated(self, buckets: Patterns) -> Result<Unreplicated, RegionError> {
+        self.types.check_region()?;
+        self.node.regions.answer_unreplicated(&self.caller, &buckets).await
     }
 
     async fn link_heartbeat(self, from: RegionId, known: Option<u64>) -> Result<Heartbeat, RegionError> {

@@ -3,32 +3,49 @@
 //! Applications ask for this at each start, often from many processes at once. So a request changes only what differs, and only
 //! these changes need a permission and get an audit record. The sibling mode is part of the layout (R1). The TTL is a setting.
 //! So an ordered bucket has its own TTL, and shares its mode with the plain bucket of the same name.
+//!
+//! The bucket that the caller has not named must not lose its siblings. So the change is refused if that bucket has keys,
+//! unless the caller means [both types](Types::Both). If the caller has named the ordered bucket, the plain bucket also gets a
+//! mark, and refuses values until somebody asks for last-write-wins there too.
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures::FutureExt as _;
 use starling_core::access::Need;
 use starling_core::kind::SiblingMode;
 use starling_core::layout::{BucketRules, Layout};
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, BucketType};
 use starling_core::ring::{Phase, Ring};
-use starling_core::settings::Setting;
+use starling_core::settings::{AnySetting, Setting};
 use starling_core::wall::Lifetime;
 use starling_proto::control::{ControlError, OVERWRITE_TIMEOUT, OverwriteError, SettingsChange};
+use starling_proto::data::KeysRequest;
+use starling_proto::trace::Trace;
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::cluster::Cluster;
+use crate::local_store::listing::has_records;
 use crate::services::bucket_config::BucketConfig;
 use crate::services::bucket_settings::SettingsSync;
+use crate::services::coordinator::Coordinator;
 use crate::services::ring_change::check_may_have_rules;
 use crate::support::security::{Caller, Security};
 
 const TIMED_OUT: &str = "the sibling mode is part of the layout, and a change of the layout has not ended: start the members \
                          that are down, or wait for what `starling cluster transfers` shows, and then try again";
 
+/// Which of the buckets that share the sibling mode the caller wants to overwrite.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Types {
+    Named,
+    Both,
+}
+
 pub struct Overwriting {
     cluster: Arc<Cluster>,
+    coordinator: Arc<Coordinator>,
     config: Arc<BucketConfig>,
     settings: Arc<SettingsSync>,
     security: Arc<Security>,
@@ -39,11 +56,12 @@ pub struct Overwriting {
 impl Overwriting {
     pub fn new(
         cluster: Arc<Cluster>,
+        coordinator: Arc<Coordinator>,
         config: Arc<BucketConfig>,
         settings: Arc<SettingsSync>,
         security: Arc<Security>,
     ) -> Arc<Overwriting> {
-        Arc::new(Overwriting { cluster, config, settings, security, changing: Arc::default() })
+        Arc::new(Overwriting { cluster, coordinator, config, settings, security, changing: Arc::default() })
     }
 
     /// Returns whether this call has changed something, once the reachable members use the mode and the TTL. Without `ttl`, the
@@ -56,14 +74,52 @@ impl Overwriting {
         caller: &Caller,
         bucket: BucketName,
         ttl: Option<Lifetime>,
+        types: Types,
     ) -> Result<bool, OverwriteError> {
         // Otherwise the answer would reveal the settings of any bucket.
         if !self.security.rights(caller).sees(&bucket) {
             self.authorize(caller, &Need::Settings(bucket.clone()))?;
         }
         check_may_have_rules(&bucket.rules_owner())?;
-        let ensured = tokio::time::timeout(OVERWRITE_TIMEOUT, self.change_and_spread(caller, &bucket, ttl).boxed());
+        let ensured =
+            tokio::time::timeout(OVERWRITE_TIMEOUT, self.change_and_spread(caller, &bucket, ttl, types).boxed());
         ensured.await.map_err(|_elapsed| unavailable(TIMED_OUT))?
+    }
+
+    /// Refuses a change to last-write-wins if another bucket with keys would get that mode too.
+    ///
+    /// # Errors
+    /// [`OverwriteError::Invalid`] names the options. [`OverwriteError::Unavailable`] if the keys cannot be listed.
+    pub async fn check_namesakes(&self, bucket: &BucketName) -> Result<(), OverwriteError> {
+        for other in bucket.sharing_rules().into_iter().filter(|other| other != bucket) {
+            if self.has_keys(&other).await? {
+                let (name, of_type) = (other.as_str(), other.bucket_type());
+                return Err(OverwriteError::Invalid(format!(
+                    "the bucket {name} of the type `{of_type}` has keys, and would become last-write-wins too. If you mean \
+                     that bucket, name its type. If you mean both, run `starling bucket overwrite {name} --both-types`, \
+                     or send PUT /v1/buckets/BUCKET/overwriting?both_types=true"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets a plain bucket take values with last-write-wins. Returns whether it has refused them before.
+    ///
+    /// # Errors
+    /// [`OverwriteError::Denied`] if the caller may neither write to the bucket nor operate the cluster.
+    pub async fn accept_mode(&self, caller: &Caller, bucket: &BucketName) -> Result<bool, OverwriteError> {
+        if !self.cluster.store.settings().forbids_overwriting(bucket) {
+            return Ok(false);
+        }
+        if !self.security.rights(caller).allows(&Need::Write(bucket.clone())) {
+            self.authorize(caller, &Need::Operate)?;
+        }
+        let (settings, unmark) = (Arc::clone(&self.settings), mark(bucket.clone(), None));
+        let act = format!("accept last-write-wins for `{bucket}`");
+        self.audited(caller, act, async move { settings.set(unmark).await.map(|_| true) }).await?;
+        self.config.sync_members(bucket).await?;
+        Ok(true)
     }
 
     async fn change_and_spread(
@@ -71,16 +127,22 @@ impl Overwriting {
         caller: &Caller,
         bucket: &BucketName,
         ttl: Option<Lifetime>,
+        types: Types,
     ) -> Result<bool, OverwriteError> {
         let known = || self.ring().map(|ring| (ring.epoch(), self.cluster.store.settings_checksum()));
         let before = known()?;
         // Another node may have made the change a moment ago. The caller then needs no permission for it.
         self.config.sync_members(bucket).await?;
-        let has_changed = self.change(caller, bucket, ttl).await?;
+        let mut has_changed = self.change(caller, bucket, ttl, types).await?;
         // The end of the layout's change would need every member, but reads and writes use the new mode before that.
         self.config.wait_for(|ring| overwrites(ring.read(), bucket)).await;
         if known()? != before {
             self.config.sync_members(bucket).await?;
+        }
+        // This comes last, because a concurrent call for the ordered bucket may have set the mark meanwhile.
+        let owner = bucket.rules_owner().into_owned();
+        if types == Types::Both || owner == *bucket {
+            has_changed |= self.accept_mode(caller, &owner).await?;
         }
         Ok(has_changed)
     }
@@ -91,6 +153,7 @@ impl Overwriting {
         caller: &Caller,
         bucket: &BucketName,
         ttl: Option<Lifetime>,
+        types: Types,
     ) -> Result<bool, OverwriteError> {
         let (ttl, mut has_changed) = (ttl.filter(|ttl| !self.has_ttl(bucket, *ttl)), false);
         if ttl.is_some() {
@@ -99,6 +162,9 @@ impl Overwriting {
         while !overwrites(self.ring()?.newest(), bucket) {
             self.authorize(caller, &Need::Operate)?;
             self.config.wait_for(|ring| ring.phase() == Phase::Settled || overwrites(ring.newest(), bucket)).await;
+            if types == Types::Named {
+                self.protect_namesakes(bucket).await?;
+            }
             let act = format!("change the sibling mode of `{bucket}` to last-write-wins");
             let owner = bucket.rules_owner().into_owned();
             has_changed |= self.audited(caller, act, Arc::clone(self).propose_mode(owner)).await?;
@@ -108,6 +174,49 @@ impl Overwriting {
             has_changed |= self.audited(caller, act, Arc::clone(self).set_ttl(bucket.clone(), ttl)).await?;
         }
         Ok(has_changed)
+    }
+
+    /// The members learn the mark before the vote, so that no member overwrites a value of the plain bucket in between.
+    async fn protect_namesakes(&self, bucket: &BucketName) -> Result<(), OverwriteError> {
+        let is_due = || self.ring().map(|ring| !overwrites(ring.newest(), bucket));
+        if is_due()? {
+            self.check_namesakes(bucket).await?;
+        }
+        let owner = bucket.rules_owner().into_owned();
+        if owner != *bucket && is_due()? {
+            self.settings.set(mark(owner.clone(), Some(bucket.bucket_type()))).await?;
+            self.config.sync_members(&owner).await?;
+        }
+        Ok(())
+    }
+
+    /// A listing needs a majority in each partition, but a change of the mode needs only a majority of the members. So if
+    /// the listing fails, a node that stores nothing of the bucket takes it for empty.
+    async fn has_keys(&self, bucket: &BucketName) -> Result<bool, OverwriteError> {
+        let (listed, bucket) = (self.lists_a_key(bucket).await, bucket.clone());
+        if listed.is_err()
+            && matches!(self.cluster.store.read(move |store| has_records(store, &bucket)).await, Ok(false))
+        {
+            return Ok(false);
+        }
+        listed
+    }
+
+    /// [`OVERWRITE_TIMEOUT`] ends a walk over very many deleted keys.
+    async fn lists_a_key(&self, bucket: &BucketName) -> Result<bool, OverwriteError> {
+        let failed = |reason: String| unavailable(format!("cannot tell whether {} has keys: {reason}", bucket.label()));
+        let mut keys = KeysRequest { limit: 1, ..KeysRequest::new(bucket.clone()) };
+        keys.options.allow_incomplete = true;
+        loop {
+            let deadline = Instant::now() + OVERWRITE_TIMEOUT / 4;
+            let request = self.coordinator.request(Trace::random(), deadline).map_err(|not| failed(not.reason))?;
+            let listed = Arc::clone(&self.coordinator).list_keys(request, keys.clone()).boxed().await;
+            let page = listed.map_err(|error| failed(error.to_string()))?.body;
+            if !page.keys.is_empty() || page.next.is_none() {
+                return Ok(!page.keys.is_empty());
+            }
+            keys.after = page.next;
+        }
     }
 
     /// Runs a change in a task of its own, so that the audit record is written even if the caller disconnects.
@@ -164,6 +273,11 @@ impl Overwriting {
 
 fn overwrites(layout: &Layout, bucket: &BucketName) -> bool {
     layout.rules(bucket).mode == SiblingMode::LastWriteWins
+}
+
+fn mark(plain: BucketName, asking: Option<BucketType>) -> SettingsChange {
+    let text = asking.map(|bucket_type| bucket_type.to_string());
+    SettingsChange { bucket: plain, changes: [(AnySetting::OVERWRITES_FOR.to_owned(), text)].into() }
 }
 
 fn unavailable(reason: impl Display) -> OverwriteError {

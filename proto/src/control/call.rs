@@ -25,7 +25,8 @@ use starling_core::index::Definition;
 use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, Member};
 use starling_core::name::{BucketName, NodeName, RegionName, UserName};
 use starling_core::region::{
-    Findings, Holding, Inventory, LinkChange, LinkRequest, Patterns, Question, RegionId, Undelivered,
+    Findings, Holding, Inventory, LinkChange, LinkGaps, LinkOptions, LinkRequest, Patterns, Question, RegionId,
+    Undelivered, Unreplicated,
 };
 use starling_core::ring::{Epoch, LogEntry};
 use starling_core::rollback::Watermark;
@@ -145,6 +146,9 @@ calls! {
     88 => fn index_definitions() -> Result<Vec<(BucketName, Definition)>, ControlError> { needs: Login }
     /// The buckets that the caller may see.
     92 => fn bucket_overview() -> Result<BucketOverview, ControlError> { needs: Login }
+    /// Whether this node stores no record of the bucket. Asks no other node. False if the caller may not list the bucket,
+    /// or if the node cannot tell.
+    99 => fn lacks_bucket(bucket: BucketName) -> bool { needs: Login }
     /// This node's part of the sizes in [`bucket_overview`]. None until its first sample of this scope has ended.
     93 => fn sample_sizes(scope: SampleScope) -> Option<BucketSizes> { needs: Peer }
 
@@ -234,8 +238,10 @@ calls! {
 
     /// This node's part of each link.
     54 => fn regions() -> RegionsStatus { needs: Metrics }
+    /// What the links do not copy, in this region and in the linked regions.
+    110 => fn link_gaps() -> Result<LinkGaps, ControlError> { needs: Metrics }
     /// Links another region, or updates the link. Data flows once that region has linked this region too. Safe to repeat.
-    55 => fn link_region(request: LinkRequest) -> Result<(), ControlError> {
+    55 => fn link_region(request: LinkRequest) [options: LinkOptions] -> Result<(), ControlError> {
         needs: Admin,
         audit: format!("link region {} at {:?} for {}", request.name, request.addresses, list(&request.buckets.0))
     }
@@ -266,6 +272,8 @@ calls! {
 
     /// What this region holds of these buckets.
     59 => fn link_inventory(buckets: Patterns) -> Result<Inventory, RegionError> { needs: Login }
+    /// What this region has under these names, and links do not copy.
+    111 => fn link_unreplicated(buckets: Patterns) -> Result<Unreplicated, RegionError> { needs: Login }
     /// `known` is the checksum of the terms that the caller has.
     60 => fn link_heartbeat(from: RegionId, known: Option<u64>) -> Result<Heartbeat, RegionError> { needs: Login }
     /// Stores each object on a majority of its primaries.

@@ -105,6 +105,7 @@ fn size_calls(calls: &mut Examples) {
     calls.add(&call::open_cut(vec![bucket()], Some(cut.id)), &Ok(opened));
     calls.add(&call::confirm_cut(vec![bucket()], cut, true), &Ok(false));
     calls.add(&call::last_cut(), &cut);
+    calls.add(&call::lacks_bucket(bucket()), &true);
 }
 
 fn index_calls(calls: &mut Examples) {

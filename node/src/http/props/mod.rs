@@ -12,11 +12,12 @@ use hyper::{StatusCode, Uri};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use starling_core::access::Need;
+use starling_core::kind::SiblingMode;
 use starling_core::layout::{BucketRules, LayoutVersion};
 use starling_core::name::BucketName;
 use starling_core::ring::{Phase, Ring};
 use starling_core::settings::BucketSettings;
-use starling_proto::control::{ControlError, SettingsChange};
+use starling_proto::control::{ControlError, OverwriteError, SettingsChange};
 
 use self::mapping::{Owner, Properties, Reasons, Update};
 use crate::http::body::Limit;
@@ -143,6 +144,11 @@ async fn commit(
     if !settles(api, LayoutVersion(0)).await {
         return Err(busy());
     }
+    let newest = api.node.cluster.serving_ring().map_err(|not| api.error(not.into()))?.newest().rules(&bucket);
+    if rules.mode == SiblingMode::LastWriteWins && newest.mode != rules.mode {
+        api.node.overwriting.check_namesakes(&bucket).await.map_err(overwrite_error)?;
+        api.node.overwriting.accept_mode(&who.caller, &bucket).await.map_err(overwrite_error)?;
+    }
     let act = format!("change the replicas or the sibling mode of `{bucket}`");
     let config = Arc::clone(&api.node.bucket_config);
     let vote = async move { config.change_rules(bucket, rules).await.map_err(control_error)?.ok_or_else(busy) };
@@ -170,6 +176,14 @@ async fn audited<T: Send + 'static>(
 async fn settles(api: &Api, version: LayoutVersion) -> bool {
     let is_settled = |ring: &Ring| ring.phase() == Phase::Settled && ring.read().version() >= version;
     tokio::time::timeout(SETTLE_TIMEOUT, api.node.bucket_config.wait_for(is_settled)).await.is_ok()
+}
+
+/// The caller has `operate` here, so nothing is denied.
+fn overwrite_error(error: OverwriteError) -> HttpError {
+    match error {
+        OverwriteError::Invalid(_) | OverwriteError::Denied(_) => HttpError::refused(StatusCode::CONFLICT, error),
+        OverwriteError::Unavailable(reason) => HttpError::unavailable(&reason),
+    }
 }
 
 fn control_error(error: ControlError) -> HttpError {

@@ -1,6 +1,7 @@
 //! The first step of a put: checks what a client has sent, and turns its TTL into an expiry time.
 
 use bytes::Bytes;
+use starling_core::kind::SiblingMode;
 use starling_core::name::{BucketType, MAX_WRITTEN_BUCKET_BYTES};
 use starling_core::report::Refusal;
 use starling_core::wall::Lifetime;
@@ -22,6 +23,7 @@ impl Coordinator {
             return Err(invalid("this bucket is internal, and only nodes write to it"));
         }
         self.check_regions(&put)?;
+        self.check_sibling_mode(&put)?;
         check_ttl(&put)?;
         check_strict_options(&put)?;
         self.check_receipt_only(&put)?;
@@ -65,6 +67,20 @@ impl Coordinator {
             return Err(RequestError::Refused(Refusal::ClockDrift));
         }
         Ok(PutRequest { value: put.value.expiring_at(time.now.after(ttl.get())), ..put })
+    }
+
+    fn check_sibling_mode(&self, put: &PutRequest) -> Result<(), RequestError> {
+        let (store, bucket) = (&self.cluster.store, put.key.bucket());
+        let overwrites =
+            || store.ring().is_some_and(|ring| ring.newest().rules(bucket).mode == SiblingMode::LastWriteWins);
+        if put.is_delete() || !store.settings().forbids_overwriting(bucket) || !overwrites() {
+            return Ok(());
+        }
+        Err(invalid(format!(
+            "the plain bucket {bucket} cannot keep siblings, because the ordered bucket of that name is last-write-wins: \
+             use the type `ordered`, use another name, or accept that mode with `starling bucket overwrite {bucket} \
+             --type default`"
+        )))
     }
 
     fn check_receipt_only(&self, put: &PutRequest) -> Result<(), RequestError> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use starling_core::codec;
-use starling_core::region::{LinkRequest, Patterns};
+use starling_core::region::{LinkOptions, LinkRequest, Patterns};
 use starling_proto::access::AccessRequest;
 use starling_proto::call_within;
 use starling_proto::calls::client::{self, Caller};
@@ -168,7 +168,7 @@ impl Right {
     fn of_control(request: &ControlRequest) -> Right {
         match request.name().strip_prefix("ControlService.").unwrap() {
             "whoami" | "oidc_login" | "layout" | "settings" | "time" | "former_cluster_ids" | "lacks_majority"
-            | "sync_bucket" | "index_definitions" | "bucket_overview" | "last_cut" => Right::Login,
+            | "sync_bucket" | "index_definitions" | "bucket_overview" | "last_cut" | "lacks_bucket" => Right::Login,
             "has_run_transactions" => Right::List,
             // The reply has the refusals that depend on what changes. `overwriting.rs` tests them.
             "ensure_overwriting" => Right::Login,
@@ -176,7 +176,9 @@ impl Right {
             "status" | "cluster" | "log" | "plan" | "transition" | "transfers" | "repair_progress"
             | "rebuild_progress" | "tombstones" | "metrics" | "probe_peers" | "peer_health" | "refused_writes"
             | "process_usage" | "displaced_nodes" | "http_address" | "busiest_keys" | "spans" | "problems"
-            | "keyrings" | "bucket_refusals" | "closed_partitions" | "regions" | "round_trips" => Right::Metrics,
+            | "keyrings" | "bucket_refusals" | "closed_partitions" | "regions" | "link_gaps" | "round_trips" => {
+                Right::Metrics
+            }
             "init"
             | "stage"
             | "unstage"
@@ -202,7 +204,7 @@ impl Right {
             "drain_member" | "sample_sizes" => Right::Node,
             "link_drain" | "link_copied" | "link_upload" | "link_ship_upload" => Right::Replicate,
             "link_inventory" | "link_heartbeat" | "link_ship" | "link_offer" | "link_sums" | "link_survey"
-            | "link_audit" | "link_filled" => Right::Replicate,
+            | "link_audit" | "link_filled" | "link_unreplicated" => Right::Replicate,
             "candidate" | "adopt" | "register" | "register_confirmed" | "collected_since" | "prepare_restored"
             | "exchange_security" => Right::Node,
             other => panic!("add the permission that `{other}` needs"),
@@ -364,7 +366,8 @@ fn examples<Req: DeserializeOwned>(heading: &str) -> Vec<Vec<u8>> {
 /// The node would dial the address in the example of `link_region`, which is not a node of this test.
 fn without_link_address(example: Vec<u8>) -> Vec<u8> {
     let name = "us".parse().unwrap();
-    let link = link_region(LinkRequest { name, addresses: Vec::new(), buckets: Patterns::default(), rate: None });
+    let request = LinkRequest { name, addresses: Vec::new(), buckets: Patterns::default(), rate: None };
+    let link = link_region(request, LinkOptions::default());
     if decode::<ControlRequest>(&example).name() == link.request().name() {
         codec::encode(link.request())
     } else {
