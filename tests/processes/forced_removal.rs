@@ -61,7 +61,11 @@ async fn after_a_forced_removal_the_survivors_serve_all_data_that_any_of_them_ha
 
     // Without a majority the layout cannot change, but sloppy requests are still served.
     starling.json(0, &["cluster", "remove", "n3", "n4", "n5"]);
-    let waits = starling.error(4, &["cluster", "commit"]);
+    let loss = starling.error(1, &["cluster", "commit", "-y"]);
+    assert!(
+        text(&loss["message"]).contains("their data is lost") && text(&loss["hint"]).contains("--accept-data-loss")
+    );
+    let waits = starling.error(4, &["cluster", "commit", "--accept-data-loss"]);
     assert!(text(&waits["message"]).contains("3 of 5 members, and 2 answer; silent: n3, n4, n5"), "{waits}");
     starling.json(0, &["cluster", "unstage"]);
     carts.put("without a majority", "pears").sloppy().await.unwrap();

@@ -267,7 +267,7 @@ fn warnings(plan: &Plan, facts: &Facts, members: &[MemberImpact]) -> Vec<String>
 }
 
 /// Warns of partitions without any copy on a living member.
-fn losses(plan: &Plan) -> Vec<String> {
+pub fn losses(plan: &Plan) -> Vec<String> {
     let before = &plan.before;
     let all = lost_partitions(before, &plan.dead, before.replicas());
     let lost = |of: &str, count: u32| {

@@ -27,6 +27,7 @@ use crate::commands::cluster::init::{parse_replicas, parse_weight};
 use crate::commands::cluster::wait::{WaitArgs, wait_settled};
 use crate::connect::admin::AdminSession;
 use crate::output::{Failure, Intent, Kind, Out};
+use crate::report::impact::losses;
 use crate::report::plan::{CommitReport, PlanReport, UnstageReport};
 
 const JOIN_EXAMPLES: &str = "\
@@ -111,6 +112,9 @@ pub struct CommitArgs {
     /// Do not ask for confirmation, even on a terminal
     #[arg(long, short)]
     yes: bool,
+    /// Commit even if the plan removes every member that has a copy of some partition
+    #[arg(long)]
+    accept_data_loss: bool,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -215,6 +219,12 @@ pub async fn run_commit(args: CommitArgs, global: &Global, out: &Out) -> Result<
     if args.plan.is_some_and(|wanted| wanted != plan.after.checksum()) {
         let message = format!("another plan is staged, {}", plan.after.checksum());
         return Err(Failure::new(Kind::Refused, message).hint("`starling cluster plan` shows it"));
+    }
+    if let Some(loss) = losses(&plan).into_iter().next().filter(|_| !args.accept_data_loss) {
+        return Err(Failure::new(Kind::Refused, format!("nothing was committed, because {loss}")).hint(
+            "bring back one of the removed members, and stage the changes again after `starling cluster unstage`; \
+             if their disks are gone, pass --accept-data-loss",
+        ));
     }
     if !out.is_json() {
         let report = report(&session, &plan).await;

@@ -135,6 +135,13 @@ impl Rules {
         *replicas == ReplicaCount::DEFAULT && *partitions == PartitionCount::DEFAULT && buckets.is_empty()
     }
 
+    /// Whether a cluster has the rules that were given. A rule with its default value counts as not given.
+    pub fn hold_in(&self, layout: &Layout) -> bool {
+        [ReplicaCount::DEFAULT, layout.replicas()].contains(&self.replicas)
+            && [PartitionCount::DEFAULT, layout.partitions()].contains(&self.partitions)
+            && self.buckets.iter().all(|(bucket, rules)| layout.rules(bucket) == *rules)
+    }
+
     /// Makes all known nodes members, with equal weights.
     pub fn into_init(self) -> Init {
         Init {

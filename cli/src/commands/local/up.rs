@@ -167,8 +167,11 @@ pub async fn run(
         out.warn("the flags apply from the next start: run `starling local down` and `starling local up`");
     }
     let exists = statuses.iter().any(|status| status.cluster.is_some());
-    if exists && !args.rules.is_default() {
-        out.warn("--replicas, --partitions and --bucket have no effect: they are for a new cluster");
+    if layout.as_ref().is_some_and(|layout| !args.rules.hold_in(layout)) {
+        return Err(Failure::usage(
+            "the cluster runs, but it was created with other --replicas, --partitions or --bucket",
+        )
+        .hint("leave them out; `starling cluster replicas` and `starling bucket set` change the rules of a cluster"));
     }
     let mut identity = statuses.iter().find_map(|status| status.cluster).map(|id| id.to_string());
     let mut joined = Vec::new();
