@@ -14,7 +14,7 @@ use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually, list, text, t
 /// Enough keys that an export exceeds the limit of its file's size.
 const MANY: usize = 2_000;
 
-fn unwrap_all(outcomes: Vec<Result<Stored, ClientError>>) {
+fn unwrap_all(outcomes: impl IntoIterator<Item = Result<Stored, ClientError>>) {
     outcomes.into_iter().for_each(|outcome| drop(outcome.unwrap()));
 }
 
@@ -219,9 +219,10 @@ async fn a_compressed_export_resumes_and_is_imported_only_if_it_is_whole() {
     let cluster = Cluster::start(1).await;
     let starling = Starling::of(&cluster);
     fill(&cluster.patient_client().await.bucket("b").unwrap(), 10).await;
-    let named = format!("{}/plain.gz", starling.home().display());
-    assert!(starling.run(&["export", "b", &named]).stderr.contains("--compress gzip"));
-    let plain = fs::read_to_string(named).unwrap();
+    let named = format!("{}/named.gz", starling.home().display());
+    starling.json(0, &["export", "b", &named]);
+    assert!(fs::read(named).unwrap().starts_with(b"\x1f\x8b"), "the file's name chooses the compression");
+    let plain = starling.run(&["export", "b"]).text();
     for (format, magic) in [("gzip", b"\x1f\x8b"), ("zstd", b"\x28\xb5")] {
         let partial = starling.file(&format!("{format}.partial"), &plain[..plain.len() / 2]);
         let file = partial.strip_suffix(".partial").unwrap();

@@ -32,6 +32,7 @@ mod full_disks;
 mod handoff;
 mod health;
 mod http;
+mod implied_types;
 mod imports;
 mod incomplete_listings;
 mod indexes;

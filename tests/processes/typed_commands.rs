@@ -129,10 +129,10 @@ async fn an_increment_with_an_unknown_outcome_gets_no_advice_to_repeat_it() {
 async fn a_command_with_a_type_reaches_only_that_type_and_a_miss_names_the_others() {
     let (_cluster, cli) = Cli::with_nodes(1).await;
     cli.json(0, "counters add views home 5");
-    cli.hints("get views home", "`starling counters get views home`").await;
-    cli.hints("keys views", "use `--type counters`").await;
-    cli.hints("export views", "need their own export with `--type counters`").await;
-    cli.hints("bucket set views --r quorum", "use `--type counters`").await;
+    cli.hints("get views home --type default", "`starling counters get views home`").await;
+    cli.hints("keys views --type default", "use `--type counters`").await;
+    cli.hints("export views --type default", "need their own export with `--type counters`").await;
+    cli.hints("bucket set views --ttl never", "use `--type counters`").await;
     cli.refuses(1, "delete views home", "use `--type counters`");
     cli.hints("delete views home --type default", "`starling counters get views home`").await;
     cli.hints("buckets", "other types have 1 bucket: views (counters)").await;

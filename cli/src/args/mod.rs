@@ -60,19 +60,20 @@ pub struct TypeArg {
 pub struct BucketArg {
     /// The bucket's name
     bucket: BucketName,
-    #[command(flatten)]
-    of: TypeArg,
+    /// The bucket type [default: default]
+    #[arg(long = "type", value_name = "TYPE", value_parser = type_parser())]
+    pub bucket_type: Option<BucketType>,
 }
 
 impl From<BucketName> for BucketArg {
     fn from(bucket: BucketName) -> BucketArg {
-        BucketArg { of: TypeArg { bucket_type: bucket.bucket_type() }, bucket }
+        BucketArg { bucket_type: Some(bucket.bucket_type()), bucket }
     }
 }
 
 impl BucketArg {
     pub fn name(&self) -> BucketName {
-        self.bucket.clone().with_type(self.of.bucket_type)
+        self.bucket.clone().with_type(self.bucket_type.unwrap_or_default())
     }
 }
 

@@ -8,6 +8,7 @@ use starling_core::name::{BucketType, ObjectKey};
 use starling_core::quorum::Level;
 
 use crate::args::{Global, KeyArgs, WriteArgs, type_parser};
+use crate::commands::implied_type::{ANY_TYPE, TypeChoice};
 use crate::commands::other_types;
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
@@ -57,15 +58,19 @@ pub async fn run(
     global: &Global,
     out: &Out,
 ) -> Result<ExitCode, Failure> {
-    let key = args.place.object(named_type.unwrap_or_default())?;
+    run_with_type(args, TypeChoice { named_type, implied: BucketType::Default }, global, out).await
+}
+
+pub async fn run_with_type(args: DeleteArgs, of: TypeChoice, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+    let key = args.place.object(of.bucket_type())?;
     let session = Session::open(global, args.write.timeout.timeout).await?;
     let key = table::object(key, &session).await?;
     session.check_write(key.bucket(), args.write.quorum.w, args.write.quorum.pw)?;
     session.check_read(key.bucket(), args.r, Level::Default)?;
     // Skip the check with a context, which proves the type, or with a request id, whose first attempt may have
     // deleted the key.
-    if named_type.is_none() && args.context.is_none() && args.write.request.is_none() {
-        other_types::check_key(&key, &session).await?;
+    if of.named_type.is_none() && args.context.is_none() && args.write.request.is_none() {
+        other_types::check_key(&key, of.among(ANY_TYPE), &session).await?;
     }
     let (stored, trace) =
         traced(args.write.trace, &session, out, async |session| delete(&args, &key, session).await).await?;

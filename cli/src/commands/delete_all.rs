@@ -72,6 +72,7 @@ pub struct DeleteAllArgs {
 pub async fn run(mut args: DeleteAllArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = Session::open(global, args.timeout).await?;
     session.check_write(&args.bucket.name(), args.write.w, args.write.pw)?;
+    args.bucket.check_implied(global, &session).await?;
     args.prefix = table::prefix(&args.bucket.name(), args.prefix, &session).await?;
     if !args.dry_run && !args.yes {
         check_can_ask(out)?;

@@ -10,7 +10,8 @@ use starling_client::Fetched;
 use starling_core::datatype::DataType;
 use starling_core::name::ObjectKey;
 
-use crate::args::{Global, KeyArgs, ReadQuorum, Timeout, TypeArg};
+use crate::args::{Global, KeyArgs, ReadQuorum, Timeout};
+use crate::commands::implied_type::{self, ANY_TYPE, TypeChoice};
 use crate::commands::trace::traced;
 use crate::commands::{datatype, lock, other_types};
 use crate::connect::session::Session;
@@ -42,7 +43,7 @@ pub struct GetArgs {
     #[command(flatten)]
     pub place: KeyArgs,
     #[command(flatten)]
-    pub of: TypeArg,
+    pub of: TypeChoice,
     #[command(flatten)]
     pub read: ReadQuorum,
     #[command(flatten)]
@@ -65,18 +66,27 @@ pub struct GetArgs {
 }
 
 pub async fn run(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    if args.of.bucket_type.properties().holds_locks() {
+    if args.of.bucket_type().properties().holds_locks() {
         let name = lock::NameArgs { name: args.place.key, bucket: args.place.bucket, timeout: args.timeout.timeout };
         return lock::show(name, global, out).await;
     }
-    let key = args.place.object(args.of.bucket_type)?;
+    let key = args.place.object(args.of.bucket_type())?;
     let session = Session::open(global, args.timeout.timeout).await?;
     let key = table::object(key, &session).await?;
     let (fetched, trace) = traced(args.trace, &session, out, async |session| fetch(&args, &key, session).await).await?;
+    if !fetched.is_found() && args.of.named_type.is_none() && args.replica.is_none() {
+        let meant = implied_type::resolve(key.bucket(), args.of.among(ANY_TYPE), global, &session, out).await;
+        // If several types have keys, the key is reported as missing, and a note names the types that have it.
+        if let Some(meant) = meant.ok().filter(|meant| *meant != args.of.implied) {
+            let args = GetArgs { of: TypeChoice::named(meant), ..args };
+            args.check_type()?;
+            return Box::pin(run(args, global, out)).await;
+        }
+    }
     let names = args.explain.then_some(&session.names);
     let report = GetReport::new(&table::shown(&key, &session, out).await, &fetched, args.replica.clone(), names);
     let (is_found, is_raw) = (report.found, args.raw && !out.is_json());
-    if let Some(data_type) = DataType::of(args.of.bucket_type).filter(|_| !is_raw) {
+    if let Some(data_type) = DataType::of(args.of.bucket_type()).filter(|_| !is_raw) {
         let value = datatype::value_of(data_type, &fetched)?;
         datatype::print(&Traced { report: TypedReport::of_get(report, value), trace }, out)?;
     } else if !(is_found || out.is_json() || args.explain || args.trace) {

@@ -54,6 +54,7 @@ pub struct KeysArgs {
 
 pub async fn run(mut args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = Session::open(global, args.timeout).await?;
+    args.bucket.resolve_implied(global, &session, out).await?;
     if let Some(prefix) = args.prefix {
         args.prefix = Some(table::prefix(&args.bucket.name(), prefix, &session).await?);
     }

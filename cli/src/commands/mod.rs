@@ -14,6 +14,7 @@ pub mod delete_all;
 pub mod doctor;
 pub mod export;
 pub mod get;
+pub mod implied_type;
 pub mod import;
 pub mod index;
 mod key_request;

@@ -1,6 +1,7 @@
 //! Tells the user when another bucket type has the same key or bucket name.
 //!
-//! The notes are only hints. So their requests may fail, and are not sent if the output is JSON.
+//! The notes are only hints. So their requests may fail, and are not sent if the output is JSON. `implied_type.rs` has the
+//! checks of a command without `--type`.
 
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use starling_backup::with_each_type;
 use starling_client::Client;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 
+use crate::commands::implied_type::Accepts;
 use crate::connect::session::Session;
 use crate::connect::table::describe;
 use crate::output::{Failure, Kind, Out};
@@ -19,15 +21,16 @@ use crate::output::{Failure, Kind, Out};
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Fails if the key has no value, but another type has this key. A key that the user may not read counts as absent there.
-pub async fn check_key(key: &ObjectKey, session: &Session) -> Result<(), Failure> {
+pub async fn check_key(key: &ObjectKey, accepts: Accepts, session: &Session) -> Result<(), Failure> {
     let own = session.bucket(key.bucket()).get(key.key().clone()).await;
     if !own.is_ok_and(|fetched| !fetched.is_found()) {
         return Ok(());
     }
-    let Some(other) = namesakes_with_key(key, &session.client()).await.into_iter().next() else { return Ok(()) };
-    let found = other.bucket().bucket_type();
+    let others = namesakes_with_key(key, &session.client()).await;
+    let Some(other) = others.into_iter().find(|other| accepts(other.bucket().properties())) else { return Ok(()) };
+    let (found, implied) = (other.bucket().bucket_type(), key.bucket().bucket_type());
     Err(Failure::failed(format!("only the type `{found}` has this key, so nothing was changed")).hint(format!(
-        "use `--type {found}` for that key, which `{}` shows; or use `--type default`",
+        "use `--type {found}` for that key, which `{}` shows; or use `--type {implied}`",
         key_command("get", &other)
     )))
 }
@@ -98,14 +101,6 @@ async fn note_namesakes(bucket: &BucketName, advice: &str, session: &Session, ou
     join_all(namesakes(bucket).map(look)).await.into_iter().flatten().for_each(|note| out.note(note));
 }
 
-/// Like [`note_bucket`], but only if the bucket itself has no keys.
-pub async fn note_bucket_if_empty(bucket: &BucketName, session: &Session, out: &Out) {
-    let Some(client) = client_for_hints(session, out) else { return };
-    if has_keys(&client, bucket).await == Some(false) {
-        note_bucket(bucket, session, out).await;
-    }
-}
-
 /// Prints a note if a table has the same name as this plain bucket, even if the table is empty.
 pub async fn note_table(bucket: &BucketName, session: &Session, out: &Out) {
     if bucket.bucket_type() == BucketType::Default && !out.is_json() && describe(bucket, session, TIMEOUT).await.is_ok()
@@ -163,6 +158,6 @@ pub async fn has_keys(client: &Client, bucket: &BucketName) -> Option<bool> {
     Some(!page.keys.is_empty())
 }
 
-fn namesakes(bucket: &BucketName) -> impl Iterator<Item = BucketName> {
+pub fn namesakes(bucket: &BucketName) -> impl Iterator<Item = BucketName> {
     with_each_type(bucket).filter(move |other| other != bucket)
 }

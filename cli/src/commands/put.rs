@@ -9,11 +9,13 @@ use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use starling_admin::units::size;
 use starling_client::{Context, MAX_PAYLOAD_BYTES, Metadata, Put, Stored};
+use starling_core::bucket_type::TypeProperties;
 use starling_core::metadata::CONTENT_TYPE;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 
-use crate::args::{Global, KeyArgs, Ttl, TypeArg, WriteArgs, bytes_parser, parse_ttl};
+use crate::args::{Global, KeyArgs, Ttl, WriteArgs, bytes_parser, parse_ttl};
+use crate::commands::implied_type::{self, TypeChoice};
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out};
@@ -58,7 +60,7 @@ pub struct PutArgs {
     #[command(flatten)]
     pub place: KeyArgs,
     #[command(flatten)]
-    pub of: TypeArg,
+    pub of: TypeChoice,
     #[command(flatten)]
     pub value: ValueArgs,
     /// Overwrite exactly what the read with this context returned
@@ -112,11 +114,15 @@ pub fn parse_content_type(text: &str) -> Result<Metadata, String> {
 }
 
 pub async fn run(args: PutArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let key = args.place.object(args.of.bucket_type)?;
+    let key = args.place.object(args.of.bucket_type())?;
     let value = args.value.read()?;
     let session = Session::open(global, args.write.timeout.timeout).await?;
     session.check_write(key.bucket(), args.write.quorum.w, args.write.quorum.pw)?;
     session.check_read(key.bucket(), args.r, Level::Default)?;
+    if args.of.named_type.is_none() && args.write.request.is_none() {
+        let accepts = args.of.among(TypeProperties::has_opaque_values);
+        implied_type::check([key.bucket().clone()], accepts, global, &session).await?;
+    }
     let (stored, trace) =
         traced(args.write.trace, &session, out, async |session| write(&args, &key, value, session).await).await?;
     let names = args.write.explain.then_some(&session.names);

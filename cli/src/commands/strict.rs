@@ -4,15 +4,15 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use starling_client::Context;
-use starling_core::bucket_type::Values;
 use starling_core::ids::RequestId;
 use starling_core::name::BucketType;
 use starling_core::quorum::Level;
 use starling_core::strict::Operation;
 
 use crate::args::{
-    self, Global, KeyArgs, ReadQuorum, RegionQuorum, Sloppy, Ttl, TypeArg, WriteQuorum, parse_ttl, type_parser_where,
+    self, Global, KeyArgs, ReadQuorum, RegionQuorum, Sloppy, Ttl, WriteQuorum, parse_ttl, type_parser_where,
 };
+use crate::commands::implied_type::{self, STRICT_TYPES, TypeChoice};
 use crate::commands::key_request::KeyRequest;
 use crate::commands::put::{ExpiryArgs, ValueArgs};
 use crate::commands::trace::traced;
@@ -65,9 +65,9 @@ enum StrictCommand {
 
 #[derive(Debug, Args)]
 struct StrictType {
-    /// The bucket type
-    #[arg(long = "type", value_name = "TYPE", default_value_t = BucketType::Strict, value_parser = type_parser_where(|row| row.values == Values::Register))]
-    bucket_type: BucketType,
+    /// The bucket type [default: strict]
+    #[arg(long = "type", value_name = "TYPE", value_parser = type_parser_where(STRICT_TYPES))]
+    bucket_type: Option<BucketType>,
 }
 
 #[derive(Debug, Args)]
@@ -145,17 +145,23 @@ pub async fn run(args: StrictArgs, global: &Global, out: &Out) -> Result<ExitCod
         StrictCommand::Get(args) => get::run(args.into_get(), global, out).await,
         StrictCommand::Put(args) => put::run(args.into_put(), global, out).await,
         StrictCommand::Delete(args) => {
-            let bucket_type = args.of.bucket_type;
-            delete::run(args.into_delete(), Some(bucket_type), global, out).await
+            let of = args.of.choice();
+            delete::run_with_type(args.into_delete(), of, global, out).await
         }
         StrictCommand::Add(args) => add(args, global, out).await.map(|()| ExitCode::SUCCESS),
+    }
+}
+
+impl StrictType {
+    fn choice(&self) -> TypeChoice {
+        TypeChoice { named_type: self.bucket_type, implied: BucketType::Strict }
     }
 }
 
 impl GetArgs {
     fn into_get(self) -> get::GetArgs {
         let GetArgs { common: KeyRequest { place, timeout, trace }, of, stale, raw, explain } = self;
-        let of = TypeArg { bucket_type: of.bucket_type };
+        let of = of.choice();
         let read = ReadQuorum { r: if stale { Level::One } else { Level::Default }, ..ReadQuorum::default() };
         get::GetArgs { place, of, read, timeout, wait_repair: false, raw, explain, trace, replica: None }
     }
@@ -164,7 +170,7 @@ impl GetArgs {
 impl PutArgs {
     fn into_put(self) -> put::PutArgs {
         let PutArgs { write, value, if_absent, expiry } = self;
-        let of = TypeArg { bucket_type: write.of.bucket_type };
+        let of = write.of.choice();
         let ((place, context, write), r) = (write.into_parts(), Level::Default);
         put::PutArgs { place, of, value, context, resolve: false, if_absent, if_context: None, expiry, r, write }
     }
@@ -188,8 +194,12 @@ impl WriteArgs {
 }
 
 async fn add(args: AddArgs, global: &Global, out: &Out) -> Result<(), Failure> {
-    Operation::Add { by: args.by, min: args.min, max: args.max }.check(args.of.bucket_type)?;
-    let (key, session) = args.common.open(args.of.bucket_type, global).await?;
+    let of = args.of.choice();
+    Operation::Add { by: args.by, min: args.min, max: args.max }.check(of.bucket_type())?;
+    let (key, session) = args.common.open(of.bucket_type(), global).await?;
+    if of.named_type.is_none() && args.request.is_none() {
+        implied_type::check([key.bucket().clone()], STRICT_TYPES, global, &session).await?;
+    }
     let send = async |session: &Session| {
         let add = session.bucket(key.bucket()).add(key.key().clone(), args.by);
         let mut add = match args.ttl {

@@ -19,7 +19,7 @@ const NEEDS_MAJORITY: &str = "strict keys and locks always need a majority of th
 
 impl GetArgs {
     pub fn check_type(&self) -> Result<(), Failure> {
-        let bucket_type = self.of.bucket_type;
+        let bucket_type = self.of.bucket_type();
         if !bucket_type.properties().uses_paxos() {
             return Ok(());
         }
@@ -44,7 +44,7 @@ impl GetArgs {
 
 impl PutArgs {
     pub fn check_type(&self) -> Result<(), Failure> {
-        let bucket_type = self.of.bucket_type;
+        let bucket_type = self.of.bucket_type();
         if let Some(command) = instead_of_put(bucket_type) {
             return Err(Failure::usage(format!("`put` does not apply to --type {bucket_type}"))
                 .hint(format!("use `starling {command}`")));

@@ -46,7 +46,11 @@ impl Session {
 
     /// A client for the next request, with the time that is left.
     pub fn client(&self) -> Client {
-        self.client.with_timeout(self.deadline.saturating_duration_since(Instant::now()))
+        self.client.with_timeout(self.time_left())
+    }
+
+    pub fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
     }
 
     /// A handle to a bucket, with the time that is left.

@@ -142,14 +142,13 @@ fn the_strict_commands_take_a_type(cli: &Cli) {
     cli.run(6, "put stock shop/figs 9 --if-absent --type ordered-strict");
     assert_eq!(cli.text("strict add stock shop/figs -2 --type ordered-strict"), "3\n");
     assert_eq!(cli.text("strict get stock shop/figs --raw --type ordered-strict"), "3");
-    cli.run(3, "strict get stock shop/figs");
+    cli.run(3, "strict get stock shop/figs --type strict");
     cli.run(0, "strict delete stock shop/figs --type ordered-strict");
     cli.run(3, "get stock shop/figs --type ordered-strict");
 }
 
 fn an_ordered_bucket_can_overwrite(cli: &Cli) {
-    let note = cli.run(0, "bucket overwrite latest --type ordered --ttl 1h").stderr;
-    assert!(note.contains("the plain bucket latest is last-write-wins too"), "{note}");
+    cli.run(0, "bucket overwrite latest --type ordered --ttl 1h");
     cli.run(0, "put latest g/1 old --type ordered");
     assert!(cli.json("put latest g/1 new --type ordered")["expires_at"].is_string());
     assert_eq!(cli.text("range latest g"), "g/1\tnew\n");

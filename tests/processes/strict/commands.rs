@@ -23,7 +23,7 @@ async fn puts_and_deletes_obey_their_conditions() {
     cli.refuses(6, &format!("strict delete names bob {old}"), "condition_not_met");
     cli.json(0, "strict put names bob four");
     assert_eq!(cli.text(0, "strict get names bob --raw --stale"), "four");
-    cli.hints("get names bob", "`starling strict get names bob`").await;
+    cli.hints("get names bob --type default", "`starling strict get names bob`").await;
     let current = cli.json(0, "strict get names bob");
     cli.json(0, &format!("strict delete names bob --if-context={}", text(&current["context"])));
     cli.json(3, "strict get names bob");

@@ -65,6 +65,7 @@ pub async fn run(args: DropArgs, global: &Global, out: &Out) -> Result<(), Failu
         );
     }
     let session = Session::open(global, args.timeout).await?;
+    args.bucket.check_implied(global, &session).await?;
     let member = MemberConnection::open(global, STATUS_LIMIT).await?;
     let removal = Removal { bucket: args.bucket.name(), session, member, timeout: args.timeout, out };
     if !args.yes {
@@ -183,12 +184,12 @@ impl Removal<'_> {
         Ok(())
     }
 
-    /// The mark of a restore stays, because another region may still hold the restored keys.
+    /// The marks stay, because another region may still hold restored keys, and the ordered bucket may still overwrite.
     async fn clear_settings(&self, report: &mut DropReport, global: &Global) -> Result<(), Failure> {
         let settings = self.member.control.settings(STATUS_LIMIT).await;
         let settings = settings.map_err(|error| self.member.failure(error, Intent::Read))?;
         let registers = settings.registers(&self.bucket).into_iter().flatten();
-        let set = registers.filter(|(name, register)| register.text.is_some() && *name != AnySetting::RESTORED);
+        let set = registers.filter(|(name, register)| register.text.is_some() && !AnySetting::is_mark(name));
         let changes: Changes = set.map(|(name, _)| (name.clone(), None)).collect();
         if !changes.is_empty() {
             let names = changes.keys().filter(|name| !AnySetting::is_hidden(name)).cloned().collect();

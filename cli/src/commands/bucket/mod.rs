@@ -32,7 +32,7 @@ use crate::commands::other_types;
 use crate::connect::admin::may_read_metrics;
 use crate::connect::member::MemberConnection;
 use crate::connect::session::{Session, impossible};
-use crate::output::{Failure, Intent, Out};
+use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::bucket::OverwriteReport;
 
 const EXAMPLES: &str = "\
@@ -60,8 +60,14 @@ Examples:
   starling bucket overwrite readings --type ordered --ttl 30d
 
 Each put then replaces the value of its key. Of concurrent writes, and of siblings that a key has already, only the last one \
-is kept. The command needs no commit, and can be repeated. `starling bucket set --siblings keep` stages the way back. The plain and the \
-ordered bucket of a name share their rules, so both become last-write-wins. Only the bucket of --type gets the TTL.";
+is kept. The command needs no commit, and can be repeated. `starling bucket set --siblings keep` stages the way back.
+
+The plain and the ordered bucket of a name share their rules. So without --both-types, the command fails if the other bucket \
+has keys. After `--type ordered`, the plain bucket refuses values until it is made overwriting too. Only the bucket of --type \
+gets the TTL.";
+
+/// `bucket set` has no `--timeout`, so this limits its look at the buckets of other types.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// List buckets, change their rules and settings, and drop them
 #[derive(Debug, Args)]
@@ -76,7 +82,11 @@ enum BucketCommand {
     /// Show every bucket and table, with its size, rules, indexes, links and last backup
     #[command(after_help = "Examples:\n  starling bucket list\n  \
                             starling bucket list -o json | jq '.overview.buckets[] | {bucket, size}'")]
-    List,
+    List {
+        /// If the node cannot tell which buckets have keys, list only those with rules or settings
+        #[arg(long)]
+        allow_incomplete: bool,
+    },
     /// Show the rules and settings of one bucket
     #[command(after_help = "Examples:\n  starling bucket show carts")]
     Show(BucketArg),
@@ -91,9 +101,12 @@ enum BucketCommand {
 struct OverwriteArgs {
     /// The bucket's name
     bucket: BucketName,
-    /// The bucket type that gets the TTL; both types become last-write-wins
+    /// The bucket type
     #[arg(long = "type", value_name = "TYPE", default_value_t, value_parser = type_parser_where(TypeProperties::has_siblings))]
     bucket_type: BucketType,
+    /// Make both the plain and the ordered bucket of this name last-write-wins
+    #[arg(long)]
+    both_types: bool,
     /// The default TTL of values that are written from now on, such as 30m [default: as it is]
     #[arg(long, value_name = "DURATION", value_parser = parse_valid_ttl)]
     ttl: Option<Duration>,
@@ -183,10 +196,16 @@ enum Siblings {
 
 pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     match args.command {
-        BucketCommand::List => {
+        BucketCommand::List { allow_incomplete } => {
             let member = MemberConnection::open(global, STATUS_LIMIT).await?;
             let found = member.control.try_ask(call::bucket_overview(), SIZES_TIMEOUT + STATUS_LIMIT).await;
             let (layout, settings, names) = current_settings(member).await?;
+            if let Err(error) = &found
+                && !allow_incomplete
+            {
+                return Err(Failure::new(Kind::Incomplete, format!("cannot tell which buckets have keys: {error}"))
+                    .hint("--allow-incomplete lists only the buckets with rules or settings"));
+            }
             let found =
                 found.inspect_err(|error| out.warn(format!("only buckets with rules or settings are listed: {error}")));
             let overview = found.ok().map(|found| Overview::new(found, &layout, &settings));
@@ -233,7 +252,7 @@ async fn note_if_unused(bucket: &BucketName, global: &Global, out: &Out) {
 }
 
 async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Global, out: &Out) -> Result<(), Failure> {
-    let bucket = bucket.name();
+    let (named, bucket) = (&bucket, bucket.name());
     if let Some(reason) = bucket.properties().why_no_rules()
         && (rules.replicas.is_some() || rules.siblings.is_some())
     {
@@ -248,32 +267,78 @@ async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Glo
     let (levels, changes) = (settings.levels(), settings.changes());
     if changes.is_empty() {
         let member = MemberConnection::open(global, STATUS_LIMIT).await?;
-        let rules = rules.applied_to(member.layout.rules(&bucket));
+        let before = member.layout.rules(&bucket);
+        let rules = rules.applied_to(before);
+        if rules.mode == SiblingMode::LastWriteWins && before.mode != rules.mode {
+            prepare_overwriting(&bucket, &member, global, out).await?;
+        }
         run_stage(vec![Change::Bucket { bucket, rules }], global, out).await?;
         return Ok(());
     }
+    if named.bucket_type.is_none() {
+        // This fails at once, and with the better error, if no member answers.
+        MemberConnection::open(global, STATUS_LIMIT).await?;
+        if let Ok(session) = Session::open(global, CHECK_TIMEOUT).await {
+            named.check_implied(global, &session).await?;
+        }
+    }
     let (layout, registers, names) = set(global, &bucket, levels, changes, out).await?;
     out.print(&BucketReport::new(&layout, &bucket, Some(&registers), &names))?;
-    if !out.is_json()
-        && let Ok(session) = Session::open(global, other_types::TIMEOUT).await
-    {
-        other_types::note_bucket_if_empty(&bucket, &session, out).await;
+    Ok(())
+}
+
+/// Does for a staged change of the sibling mode what the node does for `bucket overwrite`.
+async fn prepare_overwriting(
+    plain: &BucketName,
+    member: &MemberConnection,
+    global: &Global,
+    out: &Out,
+) -> Result<(), Failure> {
+    let client = Session::open(global, CHECK_TIMEOUT).await?.client();
+    for other in plain.sharing_rules().iter().filter(|other| *other != plain) {
+        if other_types::has_keys(&client, other).await == Some(true) {
+            return Err(Failure::failed(format!(
+                "nothing was staged: {} has keys, and would become last-write-wins too",
+                other.label()
+            ))
+            .hint(format!(
+                "use `starling bucket overwrite {plain}` with `--type {}` or --both-types",
+                other.bucket_type()
+            )));
+        }
+    }
+    let settings = member.control.settings(STATUS_LIMIT).await.map_err(|error| member.failure(error, Intent::Read))?;
+    if settings.forbids_overwriting(plain) {
+        set(global, plain, Default::default(), [(AnySetting::OVERWRITES_FOR.to_owned(), None)].into(), out).await?;
     }
     Ok(())
 }
 
 async fn overwrite(args: OverwriteArgs, global: &Global, out: &Out) -> Result<(), Failure> {
     let session = Session::open(global, args.timeout).await?;
-    let changed = session.bucket(&args.bucket.clone().with_type(args.bucket_type)).ensure_overwriting(args.ttl).await;
-    let changed = changed.map_err(|error| Failure::from_error(error, Intent::Write(None), &session.names))?;
-    out.print(&OverwriteReport { bucket: args.bucket.to_string(), changed, ttl_ms: args.ttl.map(millis) })?;
-    if args.bucket_type != BucketType::Default {
-        let (name, of_type) = (&args.bucket, args.bucket_type);
-        out.warn(format!(
-            "the plain bucket {name} is last-write-wins too, because it shares its rules with the type `{of_type}`"
-        ));
+    let failure = |error| Failure::from_error(error, Intent::Write(None), &session.names);
+    let mut changed = false;
+    if args.both_types {
+        changed |= commit_overwriting(&args.bucket, global, session.time_left()).await?;
+        changed |= session.bucket(&args.bucket).ensure_overwriting(None).await.map_err(failure)?;
     }
-    Ok(())
+    let named = session.bucket(&args.bucket.clone().with_type(args.bucket_type));
+    changed |= named.ensure_overwriting(args.ttl).await.map_err(failure)?;
+    out.print(&OverwriteReport { bucket: args.bucket.to_string(), changed, ttl_ms: args.ttl.map(millis) })
+}
+
+/// Changes the sibling mode whichever types have keys. False if the bucket has that mode already.
+async fn commit_overwriting(plain: &BucketName, global: &Global, timeout: Duration) -> Result<bool, Failure> {
+    let member = MemberConnection::open(global, STATUS_LIMIT).await?;
+    let rules = BucketRules { mode: SiblingMode::LastWriteWins, ..member.layout.rules(plain) };
+    if rules == member.layout.rules(plain) {
+        return Ok(false);
+    }
+    let chosen = member.control.try_ask(call::change_rules(plain.clone(), rules), timeout).await;
+    let chosen = chosen.map_err(|error| Failure::from_error(error, Intent::Write(None), &member.names))?;
+    chosen
+        .map(|_| true)
+        .ok_or_else(|| Failure::failed("another change of the ring was chosen first").hint("repeat the command"))
 }
 
 /// The settings of the buckets that the user may see.

@@ -15,8 +15,9 @@ use starling_core::datatype::{DataType, TypedValue};
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::quorum::Level;
 
-use crate::args::{Global, ReadQuorum, RegionQuorum, Sloppy, Ttl, TypeArg, WriteQuorum, parse_ttl};
+use crate::args::{Global, ReadQuorum, RegionQuorum, Sloppy, Ttl, WriteQuorum, parse_ttl};
 use crate::commands::get::{self, GetArgs};
+use crate::commands::implied_type::TypeChoice;
 use crate::commands::key_request::KeyRequest;
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
@@ -90,7 +91,7 @@ struct RemovalArgs {
 impl<T: Mergeable> Type<T> {
     async fn get(&self, args: ReadArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
         let ReadArgs { request: RequestArgs { common, explain }, quorum: read, wait_repair } = args;
-        let (KeyRequest { place, timeout, trace }, of) = (common, TypeArg { bucket_type: self.name });
+        let (KeyRequest { place, timeout, trace }, of) = (common, TypeChoice::named(self.name));
         let args = GetArgs { place, of, read, timeout, wait_repair, raw: false, explain, trace, replica: None };
         get::run(args, global, out).await
     }

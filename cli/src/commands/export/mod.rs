@@ -53,9 +53,9 @@ Examples:
   starling export carts carts.jsonl
   starling export carts carts.jsonl --prefix al
   starling export views views.jsonl --type counters
-  starling export carts carts.jsonl.gz --compress gzip
+  starling export carts carts.jsonl.gz
   starling export carts --compress zstd >carts.jsonl.zst
-  starling export orders orders.json.gz --type tables --compress gzip
+  starling export orders orders.json.gz --type tables
   starling import carts carts.jsonl        restore it, with all siblings
 
 Each line has a value, its key, its metadata, and its time of expiry. The export is no snapshot: it has each key as it was when it \
@@ -89,7 +89,7 @@ pub struct ExportArgs {
     /// Only keys with this prefix
     #[arg(long, value_parser = bytes_parser(), default_value = "", hide_default_value = true)]
     prefix: Bytes,
-    /// Compress the export [default: plain text, whatever the name of the file]
+    /// Compress the export [default: gzip for a file named .gz, zstd for .zst, otherwise plain text]
     #[arg(long, value_name = "FORMAT", value_parser = compression_parser())]
     compress: Option<Compression>,
     /// Start again instead of continuing an interrupted export
@@ -107,13 +107,15 @@ pub struct ExportArgs {
     timeout: Duration,
 }
 
-pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+pub async fn run(mut args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+    args.compress = args.compress.or_else(|| args.path().and_then(Compression::of_name));
     let (began, bucket) = (Instant::now(), args.bucket.name());
     if bucket.properties().holds_items() {
         return table::run(&args, global, out).await;
     }
     let session = Session::open(global, args.timeout).await?;
     session.check_read(&bucket, args.read.r, args.read.pr)?;
+    args.bucket.check_implied(global, &session).await?;
     let header = Header::new(session.layout().cluster().to_string(), &bucket, args.prefix.clone());
     let Some(path) = args.path() else {
         let totals = export_to_stdout(&args, &session, &header).await?;
@@ -123,7 +125,6 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     };
     let partial = PartialFile::open(path, header, args.restart)?;
     let writing = |error: &io::Error| Failure::io(format_args!("write {}", partial.path.display()), error);
-    warn_if_plain(&args, path, out);
     if let Some(idle) = partial.discarded {
         out.warn(format!(
             "an export that was interrupted {} ago is not continued: this one starts with the first key. Until it is \
@@ -165,12 +166,6 @@ impl ExportArgs {
     /// None for standard output.
     fn path(&self) -> Option<&Path> {
         self.file.as_deref().filter(|path| *path != Path::new("-"))
-    }
-}
-
-fn warn_if_plain(args: &ExportArgs, path: &Path, out: &Out) {
-    if let (None, Some(named)) = (args.compress, Compression::of_name(path)) {
-        out.warn(format!("{} will be plain text: `--compress {}` compresses it", path.display(), named.name()));
     }
 }
 

@@ -15,7 +15,7 @@ use starling_admin::units::millis;
 use starling_import::export::Totals;
 use starling_import::write_item;
 
-use super::{ExportArgs, PartialFile, open_locked, partial_path, refuse_terminal, refuse_to_overwrite, warn_if_plain};
+use super::{ExportArgs, PartialFile, open_locked, partial_path, refuse_terminal, refuse_to_overwrite};
 use crate::args::Global;
 use crate::commands::type_checks::refuse;
 use crate::connect::session::Session;
@@ -40,7 +40,6 @@ pub async fn run(args: &ExportArgs, global: &Global, out: &Out) -> Result<ExitCo
 
 async fn export_to_file(args: &ExportArgs, path: &Path, global: &Global, out: &Out) -> Result<(), Failure> {
     let (began, partial) = (Instant::now(), open_partial(path, args.restart)?);
-    warn_if_plain(args, path, out);
     let writing = |error: &io::Error| Failure::io(format_args!("write {}", partial.path.display()), error);
     let items = export(args, global, &partial.file, writing).await;
     let items = items.inspect_err(|_| drop(fs::remove_file(&partial.path)))?;

@@ -8,7 +8,6 @@ use starling_core::index::IndexName;
 use super::{NamedIndex, index_failure};
 use crate::args::Global;
 use crate::commands::import::progress::bar;
-use crate::commands::other_types;
 use crate::output::{Failure, Intent, Out};
 use crate::report::index::{CreatedIndexReport, IndexReport, LeftOut};
 
@@ -34,6 +33,9 @@ pub struct CreateArgs {
     /// A path such as address.city; repeat it for an index that sorts by several fields
     #[arg(long = "field", value_name = "PATH")]
     fields: Vec<Field>,
+    /// Accept a comma in the name of a field
+    #[arg(long)]
+    literal_commas: bool,
     /// Do not wait for the build
     #[arg(long)]
     no_wait: bool,
@@ -41,10 +43,11 @@ pub struct CreateArgs {
 
 pub async fn run(args: CreateArgs, global: &Global, out: &Out) -> Result<(), Failure> {
     let (source, name) = (args.source()?, args.named.index.as_str());
-    if args.fields.iter().any(|field| field.as_str().contains(',')) {
-        out.warn("a comma is part of the field's name: for several fields, repeat --field");
+    if !args.literal_commas && args.fields.iter().any(|field| field.as_str().contains(',')) {
+        return Err(Failure::usage("--field takes one field, and this one has a comma")
+            .hint("for several fields, repeat --field; if the comma is part of the name, pass --literal-commas"));
     }
-    let (session, bucket) = args.named.open(global).await?;
+    let (session, bucket) = args.named.open_for_change(global).await?;
     let begun = bucket.begin_index(name, source).await;
     let changed = begun.map_err(|error| index_failure(error, Intent::Write(None), &session))?;
     let found = if args.no_wait { find(&bucket, name).await } else { wait(&bucket, name, out).await.map(Some) };
@@ -53,7 +56,6 @@ pub async fn run(args: CreateArgs, global: &Global, out: &Out) -> Result<(), Fai
         .ok_or_else(|| Failure::failed(format!("another client has dropped the index `{name}` meanwhile")))?;
     let left_out = if args.no_wait { None } else { count_left_out(&bucket, name, out).await };
     out.print(&CreatedIndexReport { index: IndexReport::of(bucket.name(), &index), changed, left_out })?;
-    other_types::note_bucket_if_empty(bucket.name(), &session, out).await;
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use starling_proto::index::{INDEX_BUILDING, NO_SUCH_INDEX};
 use starling_proto::strict::PARTITION_CLOSED;
 
 use crate::args::{Global, parse_duration, type_parser_where};
-use crate::commands::other_types;
+use crate::commands::{implied_type, other_types};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::index::DroppedIndexReport;
@@ -54,9 +54,9 @@ struct NamedIndex {
     bucket: BucketName,
     /// The name of the index
     index: IndexName,
-    /// The bucket type
-    #[arg(long = "type", value_name = "TYPE", default_value_t, value_parser = type_parser_where(TypeProperties::has_indexes))]
-    bucket_type: BucketType,
+    /// The bucket type [default: default]
+    #[arg(long = "type", value_name = "TYPE", value_parser = type_parser_where(TypeProperties::has_indexes))]
+    bucket_type: Option<BucketType>,
     /// The longest time for each request, with retries
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
     timeout: Duration,
@@ -79,7 +79,7 @@ pub async fn run(args: IndexArgs, global: &Global, out: &Out) -> Result<ExitCode
 }
 
 async fn drop_index(named: NamedIndex, global: &Global, out: &Out) -> Result<(), Failure> {
-    let ((session, bucket), name) = (named.open(global).await?, named.index.as_str());
+    let ((session, bucket), name) = (named.open_for_change(global).await?, named.index.as_str());
     let dropped = bucket.drop_index(name).await;
     let changed = dropped.map_err(|error| index_failure(error, Intent::Write(None), &session))?;
     out.print(&DroppedIndexReport { bucket: NamedBucket::of(bucket.name()), name: name.to_owned(), changed })?;
@@ -93,7 +93,22 @@ impl NamedIndex {
     /// Each request of the bucket gets the whole timeout.
     async fn open(&self, global: &Global) -> Result<(Session, Bucket), Failure> {
         let (session, name) = (Session::open(global, self.timeout).await?, self.bucket.clone());
-        let bucket = session.client().with_timeout(self.timeout).bucket_named(name.with_type(self.bucket_type));
+        let bucket = session
+            .client()
+            .with_timeout(self.timeout)
+            .bucket_named(name.with_type(self.bucket_type.unwrap_or_default()));
+        Ok((session, bucket))
+    }
+
+    /// Also fails if `--type` seems to be missing. An empty bucket with an index counts as used.
+    async fn open_for_change(&self, global: &Global) -> Result<(Session, Bucket), Failure> {
+        let (session, bucket) = self.open(global).await?;
+        let implied = self.bucket_type.is_none().then(|| bucket.name().clone());
+        if let Err(failure) = implied_type::check(implied, TypeProperties::has_indexes, global, &session).await
+            && bucket.indexes().await.is_ok_and(|indexes| indexes.is_empty())
+        {
+            return Err(failure);
+        }
         Ok((session, bucket))
     }
 }

@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use clap::Arg;
-use starling_core::bucket_type::Values;
 use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::Value;
 use starling_core::strict::Version;
@@ -14,6 +13,7 @@ use starling_proto::transaction::{ActionKind, ActionRequest};
 
 use crate::args::ordered::{Flag, FlagSet, OrderedFlags, flag};
 use crate::args::{self, parse_ttl, type_parser_where};
+use crate::commands::implied_type::STRICT_TYPES;
 use crate::commands::put::parse_content_type;
 use crate::commands::strict::parse_context;
 use crate::output::Failure;
@@ -59,7 +59,7 @@ impl FlagSet for ReadFlags {
 
 fn type_flag() -> Arg {
     flag("type", &["TYPE"], "The bucket type of the preceding key [default: strict]")
-        .value_parser(type_parser_where(|row| row.values == Values::Register))
+        .value_parser(type_parser_where(STRICT_TYPES))
 }
 
 pub fn actions(flags: &OrderedFlags<ActionFlags>) -> Result<Vec<ActionRequest>, Failure> {
@@ -68,6 +68,15 @@ pub fn actions(flags: &OrderedFlags<ActionFlags>) -> Result<Vec<ActionRequest>, 
 
 pub fn keys(flags: &OrderedFlags<ReadFlags>) -> Result<Vec<ObjectKey>, Failure> {
     parse_each(&flags.given, "key", parse_key)
+}
+
+/// The buckets of the keys that have no `--type`.
+pub fn implied_buckets(flags: &[Flag]) -> Result<Vec<BucketName>, Failure> {
+    let implied = |flag: &Flag, options: &[Flag]| {
+        let has_type = options.iter().any(|option| option.name == "type");
+        parse_key(flag, options).map(|key| (!has_type).then(|| key.bucket().clone()))
+    };
+    Ok(parse_each(flags, "key", implied)?.into_iter().flatten().collect())
 }
 
 /// Calls `parse` with each flag that names a key, and with the options after that flag.

@@ -8,6 +8,7 @@ use starling_core::transaction::Transaction;
 use super::flags::{self, ReadFlags};
 use crate::args::ordered::OrderedFlags;
 use crate::args::{Global, Timeout};
+use crate::commands::implied_type::{self, STRICT_TYPES};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out};
 use crate::report::get::GetReport;
@@ -37,6 +38,7 @@ pub async fn run(args: SnapshotArgs, global: &Global, out: &Out) -> Result<ExitC
     let keys = flags::keys(&args.keys)?;
     Transaction::of_reads(keys.clone()).map_err(|error| Failure::usage(error.for_snapshot()))?;
     let session = Session::open(global, args.timeout.timeout).await?;
+    implied_type::check(flags::implied_buckets(&args.keys.given)?, STRICT_TYPES, global, &session).await?;
     let read = session.client().snapshot_of(keys.clone()).await;
     let values = read.map_err(|error| Failure::from_strict(error, Intent::Read, &session.names))?;
     let results =

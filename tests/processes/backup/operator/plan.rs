@@ -170,10 +170,10 @@ impl Planner {
                 "bucket set cache --replicas 2",
             ])),
             10 | 11 => Change::Command(self.pick(&[
-                "bucket set shop --ttl 1day",
+                "bucket set shop --type default --ttl 1day",
                 "bucket set shop --type counters --ttl 1day",
                 "bucket set cache --feed off",
-                "delete-all shop -y",
+                "delete-all shop --type default -y",
                 "delete-all shop --type maps -y",
             ])),
             12 | 13 => {
