@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use starling_admin::clock::ClusterClock;
 use starling_backup::{
-    Backup, BackupError, BackupOptions, Identities, IfIdle, Progress, Recipients, Restore, RestoreOptions, Target,
+    Backup, BackupError, BackupOptions, Identities, IfIdle, PointChoice, Progress, Recipients, Restore, RestoreOptions,
+    Target,
 };
 use starling_client::{Client, ControlClient};
 use starling_core::name::{BucketName, BucketType};
@@ -68,7 +69,9 @@ impl BankBackup {
         let control = ControlClient::connect_first_over(&*cluster.network(), &cluster.addresses()).await?;
         let options = RestoreOptions {
             at: Some(at),
-            whole: true,
+            relative_at: None,
+            choice: PointChoice::Whole,
+            allows_partial: false,
             buckets: Some([self.name.clone()].into()),
             prefix: Default::default(),
             partitions: None,

@@ -86,6 +86,26 @@ impl Coverage {
         self.buckets.contains_key(bucket) || self.elsewhere.contains_key(bucket)
     }
 
+    /// The strict buckets and the tables.
+    pub fn strict(&self) -> impl Iterator<Item = (&BucketName, &Shares)> {
+        self.buckets.iter().filter(|(name, _)| name.properties().uses_paxos())
+    }
+
+    /// Takes the strict buckets and the tables from the coverage of earlier points. In the list of all points, those
+    /// points begin at the index `first`. Returns the saved buckets that the earlier points lack.
+    pub fn take_strict_from(&mut self, earlier: Coverage, first: usize) -> Vec<BucketName> {
+        let is_later = |name: &BucketName| name.properties().uses_paxos() && !earlier.has(name);
+        let later = self.buckets.extract_if(.., |name, of| of.is_whole && is_later(name)).map(|(name, _)| name);
+        let later = later.chain(self.elsewhere.keys().filter(|table| is_later(table)).cloned()).collect();
+        for (name, mut of) in earlier.buckets.into_iter().filter(|(name, _)| name.properties().uses_paxos()) {
+            of.shares.iter_mut().for_each(|share| share.point += first);
+            of.is_behind |= self.buckets.get(&name).is_some_and(|newest| newest.is_behind);
+            self.buckets.insert(name, of);
+        }
+        self.elsewhere = earlier.elsewhere;
+        later
+    }
+
     pub fn all(&self) -> impl Iterator<Item = &Shares> {
         self.buckets.values().chain(&self.others)
     }

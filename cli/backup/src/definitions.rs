@@ -22,6 +22,7 @@ use starling_client::proto::control::call;
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 
+pub use self::access::RestoredUsers;
 use self::access::SavedAccess;
 pub(crate) use self::bucket::{Destination, Resets, SavedBucket};
 pub(crate) use self::indexes::{SavedIndexes, read_indexes};
@@ -73,14 +74,14 @@ impl Definitions {
     }
 
     /// Adds the users and roles that the cluster lacks. With `replaces`, also resets those that it has, except the caller's own.
-    /// Never removes any. Returns notes for the user. Several workers may call this at once.
+    /// Never removes any. Several workers may call this at once.
     ///
     /// # Errors
     /// The cluster has failed or is open, or the user lacks the permission `admin`.
-    pub async fn restore_users(&self, control: &ControlClient, replaces: bool) -> Result<Vec<String>, BackupError> {
+    pub async fn restore_users(&self, control: &ControlClient, replaces: bool) -> Result<RestoredUsers, BackupError> {
         match &self.access {
             Some(access) => access.restore(control, replaces).await,
-            None => Ok(vec!["the backup has no users or roles".to_owned()]),
+            None => Ok(RestoredUsers::default()),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use starling_admin::units::age;
 use starling_client::ClientError;
 use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
@@ -55,9 +56,29 @@ pub enum BackupError {
     )]
     UnknownBucket(BucketName),
     #[error(
-        "the backup has no whole restore point by that time: without `--whole`, the restore can hold parts of transactions"
+        "the backup has no whole restore point by that time, so its strict keys and tables may hold parts of transactions: \
+         to restore the newest point anyway, pass `--allow-split`, and not `--whole`"
     )]
     NoWholePoint,
+    #[error(
+        "the newest restore point may hold parts of transactions, and the last whole point, closed at {}, is {} older: \
+         pass `--whole` to restore the whole point, a longer `--whole-within` to take only the strict keys and tables \
+         from it, or `--allow-split` to restore the newest point",
+        utc(*closed),
+        age(*gap)
+    )]
+    OldWholePoint { closed: WallTime, gap: Duration },
+    #[error(
+        "{} is newer than the last whole point, and may hold parts of transactions: choose a later time with `--at`, or \
+         pass `--allow-split`",
+        .0.label()
+    )]
+    NotInWholePoint(BucketName),
+    #[error(
+        "nothing was changed, because the restore could split a transaction: {0}. If no transaction spans the restored \
+         keys and the other keys, pass `--allow-partial`"
+    )]
+    Split(#[from] crate::Split),
     #[error("the backup has no bucket {0} at that time: `starling backup list` shows its buckets")]
     NoBucket(BucketName),
     #[error(

@@ -45,7 +45,7 @@ use std::time::Duration;
 pub use self::bucket_types::with_each_type;
 pub use self::catalog::{Check, ClusterReport, GenerationReport, TargetReport, list};
 pub use self::create::{Backup, BackupOptions, Behind, IfIdle, MAX_PARALLEL, NotWhole, Point, Setback, WHOLE_INTERVAL};
-pub use self::definitions::Definitions;
+pub use self::definitions::{Definitions, RestoredUsers};
 pub use self::encryption::{Identities, Recipients};
 pub use self::error::BackupError;
 pub use self::manifest::{NO_CLAIM, Scope};
@@ -53,7 +53,8 @@ pub use self::parts::{is_partly_written, may_be_partly_written, parts_of};
 pub use self::progress::{Progress, ProgressReport};
 pub use self::prune::{PruneOutcome, Pruned, prune};
 pub use self::restore::{
-    Counts, MissingIndex, Restore, RestoreOptions, TablePlan, Unfinished, Wholeness, expire_together,
+    Counts, MissingIndex, PointChoice, Restore, RestoreOptions, Split, TablePlan, Unfinished, Wholeness,
+    expire_together,
 };
 pub use self::saved_value::SavedValue;
 pub use self::target::Target;

@@ -85,7 +85,7 @@ pub async fn prune(target: &Target, keep: Duration, is_dry_run: bool) -> Result<
     Ok(PruneOutcome { generations, is_versioned, counted_from: (now < local && !heads.is_empty()).then_some(now) })
 }
 
-/// The generations that `restore --whole` needs if the newest points are not whole together. That can be so although each
+/// The generations that a restore needs if the newest points are not whole together. That can be so although each
 /// worker's later points name cuts, because the workers may have no cut in common.
 async fn with_last_whole_point<'a>(catalog: &'a Catalog, heads: &[Manifest]) -> Result<Vec<&'a Files>, BackupError> {
     let mut needed = Vec::new();

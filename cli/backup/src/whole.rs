@@ -45,13 +45,33 @@ impl WholeTimes {
 pub(crate) fn is_whole(points: &[Manifest], names: Option<&BTreeSet<BucketName>>) -> bool {
     let Some(first) = points.first() else { return false };
     let coverage = Coverage::of(points, names, first.scope.all_partitions());
-    let strict = Vec::from_iter(coverage.buckets.iter().filter(|(name, _)| name.properties().uses_paxos()));
-    let saving = strict.iter().flat_map(|(_, of)| &of.shares).map(|share| &points[share.point]);
+    let proofs = proofs_of(points, &coverage);
+    let has_one_proof = proofs.len() == 1 && !proofs.contains(&None);
+    coverage.strict().next().is_none() || (has_one_proof && coverage.strict().all(|(_, of)| of.is_whole))
+}
+
+/// Whether transactions may have written the strict keys that these points have of these buckets.
+pub(crate) fn may_have_transactions(points: &[Manifest], names: Option<&BTreeSet<BucketName>>) -> bool {
+    let Some(first) = points.first() else { return false };
+    let coverage = Coverage::of(points, names, first.scope.all_partitions());
+    let is_free = |proof: &Option<Whole>| *proof == Some(Whole::NoTransactions);
+    coverage.strict().next().is_some() && !proofs_of(points, &coverage).iter().all(is_free)
+}
+
+/// The proof of a point. A point without its own proof is free of transactions if the next proof in its generation
+/// says so. A point without the cluster's time comes from a release that had no transactions.
+pub(crate) fn proof_of(point: &Manifest, (name, files): Candidate<'_>) -> Option<Whole> {
+    let next_proof = || files.points.range(name..).find_map(|later| later.whole);
+    let is_free = || !point.has_cluster_time || next_proof() == Some(Whole::NoTransactions);
+    point.whole.or_else(|| is_free().then_some(Whole::NoTransactions))
+}
+
+fn proofs_of(points: &[Manifest], coverage: &Coverage) -> BTreeSet<Option<Whole>> {
+    let saving = coverage.strict().flat_map(|(_, of)| &of.shares).map(|share| &points[share.point]);
     // Only a worker's own proof shows that none of its tables is missing.
     let others = coverage.others.iter().flat_map(|of| &of.shares).map(|share| &points[share.point]);
     let workers = others.filter(|point| point.scope.is_of_worker());
-    let proofs: BTreeSet<Option<Whole>> = saving.chain(workers).map(|point| point.whole).collect();
-    strict.is_empty() || (proofs.len() == 1 && !proofs.contains(&None) && strict.iter().all(|(_, of)| of.is_whole))
+    saving.chain(workers).map(|point| point.whole).collect()
 }
 
 /// The last points by the time `at` that are whole together. `heads` are those of one cluster.

@@ -78,7 +78,7 @@ pub struct BackedUpCluster {
     pub former_ids: Vec<String>,
     /// The time through which all buckets are complete, in the partitions of all workers.
     pub complete_through: String,
-    /// When the point that `restore --whole` takes was closed, or `null`.
+    /// When the last whole point was closed, or `null`. A restore takes the strict keys and tables from that point.
     pub last_whole: Option<String>,
     /// The time through which that point is complete, or `null`.
     pub whole_through: Option<String>,
@@ -265,7 +265,7 @@ impl Report for BackupListReport {
                     page.line(format!("its last whole point is {}, closed {}", claim(through), exact_time(closed)))
                 }
                 None => {
-                    page.labelled("note:", Tone::Warn, "it has no whole point, so a restore may split transactions")
+                    page.labelled("note:", Tone::Warn, "it has no whole point, so a restore may need --allow-split")
                 }
             };
             for gap in gaps {

@@ -22,9 +22,10 @@ pub struct RestoredReport {
     pub complete_through: String,
     /// Nothing that was written after this time is restored.
     pub closed: String,
-    /// Whether the point has each transaction completely or not at all.
+    /// Whether the restored points have each transaction completely or not at all. Only `--allow-split` makes it false.
     pub whole: bool,
-    /// If the point is not whole: when the last earlier whole point was closed, or `null`.
+    /// If the newest point is not whole: when the last earlier whole point was closed, or `null`. If `whole` is true, the
+    /// strict keys and tables come from that earlier point.
     pub last_whole: Option<String>,
     /// The restored buckets, by their names in the backup.
     pub buckets: Vec<String>,

@@ -3,15 +3,16 @@
 use std::fs::{self, File};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use starling_tests::{Process, eventually};
+use starling_tests::{Process, blocking, eventually};
 
 use super::fast_clock::command_ahead;
 use super::{Target, path_in};
 
 /// A running `backup create`, usually with `--follow`.
 pub(super) struct Follower {
-    _process: Process,
+    process: Process,
     printed: String,
 }
 
@@ -28,7 +29,16 @@ impl Follower {
         let printed = path_in(target.starling, "points");
         let flags = [&["-o", "json"], flags].concat();
         let mut command = command_ahead(target.starling, ahead, &target.backup_args("create", &flags));
-        Follower { _process: Process(command.stdout(File::create(&printed).unwrap()).spawn().unwrap()), printed }
+        Follower { process: Process(command.stdout(File::create(&printed).unwrap()).spawn().unwrap()), printed }
+    }
+
+    pub fn send(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process.0), signal).unwrap();
+    }
+
+    /// The command limits its own time after a signal.
+    pub fn exit_code(&mut self) -> Option<i32> {
+        blocking(|| self.process.0.wait().unwrap().code())
     }
 
     /// Returns the points so far.

@@ -22,6 +22,23 @@ async fn a_repeated_restore_writes_the_keys_that_were_deleted_after_its_checkpoi
     assert_eq!([contents(&client, "a").await, contents(&client, "b").await], [["alice=apples"], ["bob=beans"]]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_restore_keeps_the_point_that_its_relative_time_has_chosen() {
+    let (_cluster, starling, client) = single_node().await;
+    let (target, carts) = (Target::new(&starling, "backups"), client.bucket("carts").unwrap());
+    set(&carts, "alice", "apples").await;
+    target.create(&[]);
+    let restore = ["--bucket", "carts", "--into", "copy", "--at", "now"];
+    run(&starling, "bucket set copy --max-object-size 1B");
+    assert!(target.refusal(&restore).contains("has refused 1 of the values"));
+
+    set(&carts, "alice", "beans").await;
+    target.create(&[]);
+    run(&starling, "bucket set copy --max-object-size default");
+    assert_eq!(target.restore(&restore)["resumed"], true);
+    assert_eq!(contents(&client, "copy").await, ["alice=apples"]);
+}
+
 /// A put of the first run that is still in transit is as invisible to the second run as a key that GC has removed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_restore_repeats_the_puts_of_its_first_run_and_adds_no_sibling() {

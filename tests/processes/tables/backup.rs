@@ -54,7 +54,8 @@ async fn the_golden_backup_of_tables_is_restored() {
     let (_cluster, cli, client) = single_node().await;
     copy_directory(&fixture, &cli.0.home().join("backups"));
     cli.run(0, "backup verify ~/backups");
-    assert_eq!(cli.json("restore ~/backups")["buckets"], json!(["empty (tables)", "orders (tables)"]));
+    // Release 4 made no whole points.
+    assert_eq!(cli.json("restore ~/backups --allow-split")["buckets"], json!(["empty (tables)", "orders (tables)"]));
     assert_has_orders(&client, "orders").await;
     assert!(items(&client, "empty").await.is_empty());
 }

@@ -16,8 +16,10 @@ use super::Backup;
 use super::following::Follower;
 use super::reading::Reading;
 use crate::bucket_types::strict_listing;
+use crate::catalog::Catalog;
 use crate::data_file::Record;
 use crate::manifest::Whole;
+use crate::whole::last_whole;
 use crate::{BackupError, CALL_TIMEOUT};
 
 /// How often `--follow` makes a point whole.
@@ -63,6 +65,8 @@ pub(super) struct Cutting {
     last_seen: CutId,
     /// Whether another worker has opened a cut, which the next point has to join.
     is_invited: bool,
+    /// Whether the backup is about to end, so that each further point has to be whole.
+    is_ending: bool,
 }
 
 impl NotWhole {
@@ -87,12 +91,45 @@ impl Backup {
             && tokio::time::timeout_at(until, tokio::time::sleep(POLL)).await.is_ok()
         {}
     }
+
+    /// Whether another worker has opened a cut that waits for the next point.
+    pub fn is_invited(&self) -> bool {
+        self.cutting.is_invited
+    }
+
+    /// Makes each further point whole, even if no whole point is due.
+    pub fn prepare_to_end(&mut self) {
+        self.cutting.is_ending = true;
+    }
+
+    /// Whether the other workers have saved the cut of the last point too. True if that point names no cut.
+    ///
+    /// # Errors
+    /// The target cannot be read.
+    pub async fn is_cut_shared(&self) -> Result<bool, BackupError> {
+        let Some((name, last)) = self.last.as_ref().filter(|(_, last)| matches!(last.whole, Some(Whole::Cut(_))))
+        else {
+            return Ok(true);
+        };
+        let catalog = Catalog::list_once(&self.target).await?;
+        let heads = catalog.heads().await?;
+        let own = Vec::from_iter(heads.iter().filter(|head| last.is_of_cluster(&head.scope.cluster)));
+        let whole = last_whole(&catalog, &own, self.scope.buckets.as_ref(), None).await?;
+        Ok(whole.is_some_and(|whole| whole.candidates.iter().any(|(point, _)| point.file == *name)))
+    }
 }
 
 impl Cutting {
     pub fn every(interval: Duration) -> Cutting {
-        let last_seen = CutId::default();
-        Cutting { interval, due: None, retries: RETRIES, has_transactions: false, last_seen, is_invited: false }
+        Cutting {
+            interval,
+            due: None,
+            retries: RETRIES,
+            has_transactions: false,
+            last_seen: CutId::default(),
+            is_invited: false,
+            is_ending: false,
+        }
     }
 
     /// Never returns. A worker that lags must stop catching up when another worker opens a cut, or it would miss that cut.
@@ -155,7 +192,7 @@ impl Cutting {
         if let Some(whole) = unchanged_proof(backup, &strict, follower).filter(is_current) {
             return Ok(Ok(Some(whole)));
         }
-        if backup.follows && !is_invited && self.due.is_some_and(|due| Instant::now() < due) {
+        if backup.follows && !is_invited && !self.is_ending && self.due.is_some_and(|due| Instant::now() < due) {
             return Ok(Err(NotWhole::NotDue));
         }
         let outcome = self.cut(control, reading, follower, &strict, named).await?;
@@ -181,7 +218,8 @@ impl Cutting {
     ) -> Result<Result<CutId, NotWhole>, BackupError> {
         let backup = reading.backup;
         let is_worker = backup.is_one_of_several_workers();
-        let patience = if backup.follows && self.due.is_some() { Duration::ZERO } else { 2 * LIFETIME };
+        let can_try_later = backup.follows && self.due.is_some() && !self.is_ending;
+        let patience = if can_try_later { Duration::ZERO } else { 2 * LIFETIME };
         let began = Instant::now();
         let (cut, opened, ends) = loop {
             let asked_at = reading.clock.now();

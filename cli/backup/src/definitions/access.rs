@@ -32,6 +32,14 @@ struct SavedUser {
 /// The command that restores one user or role, or why there is none.
 type Step = Result<AccessCommand, Box<dyn Error + Send + Sync>>;
 
+/// What a restore of users and roles has left out.
+#[derive(Default)]
+pub struct RestoredUsers {
+    pub notes: Vec<String>,
+    /// The users and roles that the cluster has refused, such as `role shop`. The notes have the reasons.
+    pub refused: Vec<String>,
+}
+
 impl SavedAccess {
     /// None if the caller may not read the users. The permission is checked first, because a refusal would be an entry in the
     /// audit log for each point.
@@ -47,14 +55,18 @@ impl SavedAccess {
         self.users.len()
     }
 
-    pub async fn restore(&self, control: &ControlClient, replaces: bool) -> Result<Vec<String>, BackupError> {
+    pub async fn restore(&self, control: &ControlClient, replaces: bool) -> Result<RestoredUsers, BackupError> {
         let (own, caller) = (SavedAccess::export(control).await?, control.ask(call::whoami(), CALL_TIMEOUT).await?);
         let mut notes = vec!["access keys and tokens are not in a backup, and are not restored".to_owned()];
+        let mut refused = Vec::new();
         for (subject, step) in self.steps(&own, &caller, replaces) {
             let reason = match step {
                 Ok(command) => match control.ask_access(call::change_access(command), CALL_TIMEOUT).await {
                     Ok(_) => continue,
-                    Err(error) if error.kind() == ErrorKind::Invalid => error.to_string(),
+                    Err(error) if error.kind() == ErrorKind::Invalid => {
+                        refused.push(subject.replace(starling_admin::blob::controls_display, " "));
+                        error.to_string()
+                    }
                     Err(error) => return Err(error.into()),
                 },
                 Err(reason) => reason.to_string(),
@@ -63,7 +75,7 @@ impl SavedAccess {
                 format!("{subject} is not restored: {reason}").replace(starling_admin::blob::controls_display, " "),
             );
         }
-        Ok(notes)
+        Ok(RestoredUsers { notes, refused })
     }
 
     async fn export(control: &ControlClient) -> Result<SavedAccess, BackupError> {

@@ -75,6 +75,11 @@ impl SavedBucket {
         })
     }
 
+    /// Whether this build can set all saved rules and settings. A newer release may have saved others.
+    pub fn is_understood(&self) -> bool {
+        self.mode().is_some() && self.settings.iter().all(|(name, text)| !is_saved(name) || is_valid(name, text))
+    }
+
     /// Waits until the members use the restored rules and settings. Returns a note for each rule or setting that still
     /// differs from the backup.
     pub async fn restore(
@@ -117,6 +122,10 @@ impl SavedBucket {
         Ok(notes.into_iter().map(named).collect())
     }
 
+    fn mode(&self) -> Option<SiblingMode> {
+        [SiblingMode::Keep, SiblingMode::LastWriteWins].into_iter().find(|mode| mode.flag() == self.siblings)
+    }
+
     /// The rules that the bucket should have, in a cluster that keeps `most` replicas.
     fn rules_for(
         &self,
@@ -125,8 +134,7 @@ impl SavedBucket {
         resets: Resets,
         notes: &mut Vec<String>,
     ) -> BucketRules {
-        let modes = [SiblingMode::Keep, SiblingMode::LastWriteWins];
-        let Some(mode) = modes.into_iter().find(|mode| mode.flag() == self.siblings) else {
+        let Some(mode) = self.mode() else {
             notes.push(format!(
                 "its rules are not restored, because this build lacks the sibling mode {:?}",
                 self.siblings
@@ -159,10 +167,9 @@ impl SavedBucket {
     fn changes_for(&self, own: &Registers, resets: Resets, notes: &mut Vec<String>) -> Changes {
         let mut changes = Changes::new();
         for (name, text) in self.settings.iter().filter(|(name, _)| is_saved(name)) {
-            let is_valid = name.parse::<AnySetting>().is_ok_and(|setting| setting.check(text).is_ok());
             match own.get(name) {
                 Some(register) if register.text.as_ref() == Some(text) => {}
-                _ if !is_valid => {
+                _ if !is_valid(name, text) => {
                     notes.push(format!("{name:?} is not restored, because this build cannot set it to {text:?}"))
                 }
                 own if resets == Resets::Nothing || (resets == Resets::Unset && own.is_some()) => {
@@ -192,6 +199,10 @@ impl SavedBucket {
 /// Backups and restores set the feed and the hidden settings, so these say nothing about what the operator wanted.
 fn is_saved(setting: &str) -> bool {
     setting != AnySetting::FEED && !AnySetting::is_hidden(setting)
+}
+
+fn is_valid(setting: &str, text: &str) -> bool {
+    setting.parse::<AnySetting>().is_ok_and(|setting| setting.check(text).is_ok())
 }
 
 /// Nothing is staged, so an operator's staged changes are neither committed nor lost. If several workers propose the same
@@ -244,6 +255,12 @@ mod tests {
     fn the_feed_and_the_time_of_the_last_backup_are_not_saved() {
         let set = registers(&[("feed", Some("on")), ("last_backup", Some("7")), ("r", Some("one")), ("w", None)]);
         assert_eq!(Vec::from_iter(SavedBucket::of(BucketRules::default(), Some(&set)).settings.keys()), ["r"]);
+    }
+
+    #[test]
+    fn a_setting_of_a_newer_release_is_not_understood() {
+        let saved = |name| SavedBucket::of(BucketRules::default(), Some(&registers(&[(name, Some("one"))])));
+        assert!(saved("r").is_understood() && !saved("later").is_understood());
     }
 
     #[test]

@@ -88,9 +88,6 @@ impl KeyWriter<'_> {
         };
         let mut tally = first_tally.expect("an attempt has succeeded");
         tally.counts.expired = expired;
-        if self.saved_name.properties().has_versions() {
-            tally.counts.replaced_strict = tally.counts.changed + tally.counts.deleted;
-        }
         if self.saved_name.properties().holds_items() {
             refused.iter().for_each(|_| tally.refused_items.count(self.bucket.name()));
         }

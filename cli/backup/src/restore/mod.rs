@@ -2,7 +2,8 @@
 //!
 //! `plan.rs` chooses the files, and `settings.rs` restores the buckets' settings. `pass.rs` finds the state of each key in the
 //! files, `compare.rs` decides what the key needs, and `keys.rs` writes it. `regions.rs` has the further steps for linked buckets.
-//! `indexes.rs` creates the secondary indexes, and `tables/` restores the definitions of tables.
+//! `indexes.rs` creates the secondary indexes, and `tables/` restores the definitions of tables. `splits.rs` refuses a restore
+//! that would split a transaction.
 
 mod compare;
 mod indexes;
@@ -13,6 +14,7 @@ mod regions;
 mod resume;
 mod settings;
 mod slice;
+mod splits;
 mod tables;
 mod tally;
 mod transactions;
@@ -34,10 +36,11 @@ use starling_core::wall::WallTime;
 pub use self::compare::expire_together;
 pub use self::indexes::MissingIndex;
 use self::pass::{Pass, Purpose};
-pub use self::plan::Wholeness;
 use self::plan::{Plan, Source, Wanted};
+pub use self::plan::{PointChoice, Wholeness};
 use self::resume::Saved;
 use self::slice::{KEYS_PER_SLICE, Slice, total_bytes};
+pub use self::splits::Split;
 pub use self::tables::TablePlan;
 use self::tally::Tally;
 pub use self::tally::{Counts, Unfinished};
@@ -52,8 +55,12 @@ use crate::{BackupError, Definitions, Identities, Progress, Target};
 pub struct RestoreOptions {
     /// None for the latest point.
     pub at: Option<WallTime>,
-    /// Takes the last whole point by that time.
-    pub whole: bool,
+    /// The text of `at` if it depends on the present time, such as `2h ago`. An interrupted restore with the same text
+    /// continues with its own time.
+    pub relative_at: Option<String>,
+    pub choice: PointChoice,
+    /// Writes strict keys even if other keys of their transactions may stay as they are.
+    pub allows_partial: bool,
     /// Each name stands for its buckets of all types. None for all buckets of the backup.
     pub buckets: Option<BTreeSet<BucketName>>,
     pub prefix: Bytes,
@@ -119,13 +126,13 @@ impl Restore {
         let saved = Saved::load(&options, &client, &target, clock.now());
         let wanted = Wanted {
             // A backup may have added points since the interrupted run, which has to end with the time that it began with.
-            at: options.at.or(saved.as_ref().map(|saved| saved.at)),
+            at: options.absolute_at().or(saved.as_ref().map(|saved| saved.at)).or(options.at),
             buckets: options.buckets.as_ref(),
             partitions: options.partitions.clone(),
             cluster: options.cluster.as_deref(),
             own: &own,
             replaces: options.replaces,
-            whole: options.whole,
+            choice: options.choice,
             now: clock.latest(),
         };
         let plan = plan::choose(&catalog, &wanted).await?;
@@ -294,6 +301,10 @@ impl Restore {
 }
 
 impl RestoreOptions {
+    fn absolute_at(&self) -> Option<WallTime> {
+        self.at.filter(|_| self.relative_at.is_none())
+    }
+
     fn destination_of(&self, bucket: &BucketName) -> BucketName {
         self.into.as_ref().unwrap_or(bucket).clone().with_type(bucket.bucket_type())
     }

@@ -32,6 +32,8 @@ const BATCH_KEYS: usize = 4000;
 #[derive(Clone, Copy)]
 pub(super) enum Purpose<'a> {
     Count,
+    /// Counts as if the restore replaced keys.
+    Differences,
     Write,
     /// Compares these written keys again, or all keys if the restore replaces.
     Check(&'a HashSet<u128>),
@@ -67,7 +69,8 @@ impl<'a> Pass<'a> {
 
     fn writer(&self, slice: &Slice<'_>) -> KeyWriter<'a> {
         let (restore, writes) = (self.restore, matches!(self.purpose, Purpose::Write));
-        let (name, replaces) = (restore.options.destination_of(slice.bucket), restore.options.replaces);
+        let name = restore.options.destination_of(slice.bucket);
+        let replaces = restore.options.replaces || matches!(self.purpose, Purpose::Differences);
         let overwrites = match restore.saved_bucket(slice.bucket) {
             Some(saved) if self.awaits_saved_mode(slice) => saved.overwrites(),
             Some(_) | None => self.layout.rules(&name).mode == SiblingMode::LastWriteWins,
@@ -167,7 +170,7 @@ impl Restore {
             let batch: Vec<Record> = records.drain(..records.len().min(BATCH_KEYS)).collect();
             self.progress.pass(batch.len(), batch.iter().map(Record::bytes).sum()).await;
             tally += match purpose {
-                Purpose::Count | Purpose::Write => writer.restore(batch, is_begun).await?,
+                Purpose::Count | Purpose::Differences | Purpose::Write => writer.restore(batch, is_begun).await?,
                 Purpose::Check(_) => writer.check(batch).await?,
             };
         }

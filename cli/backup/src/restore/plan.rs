@@ -17,7 +17,7 @@ use crate::error::utc;
 use crate::lineage::Lineage;
 use crate::manifest::{Manifest, NO_CLAIM, PointName, partitions_in};
 use crate::table_history::TableHistory;
-use crate::whole::{Candidate, is_whole, last_whole};
+use crate::whole::{Candidate, is_whole, last_whole, may_have_transactions, proof_of};
 use crate::{BackupError, with_each_type};
 
 /// A bucket gets a note if some of its partitions were saved this long before the newest point.
@@ -33,8 +33,19 @@ pub(super) struct Wanted<'a> {
     pub own: &'a Lineage,
     pub now: WallTime,
     pub replaces: bool,
-    /// Goes back to the last whole point.
-    pub whole: bool,
+    pub choice: PointChoice,
+}
+
+/// What a restore takes if the newest point may hold a part of a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PointChoice {
+    /// Strict keys and tables from the last whole point, and all else from the newest point. The restore fails if the
+    /// whole point is older than the newest state of the strict keys by more than this duration.
+    WholeWithin(Duration),
+    /// Everything from the last whole point, however old that point is.
+    Whole,
+    /// Everything from the newest point.
+    Newest,
 }
 
 pub(super) struct Plan {
@@ -51,12 +62,20 @@ pub(super) struct Plan {
     /// The tables that other workers restore.
     pub elsewhere: Vec<BucketName>,
     pub wholeness: Wholeness,
+    /// Whether transactions may have written the restored keys.
+    pub has_transactions: bool,
+    /// One of the strict buckets and tables that the backup has beside the wanted buckets.
+    pub unselected: Option<BucketName>,
 }
 
 /// Whether a restore has each transaction completely or not at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wholeness {
     Whole,
+    /// The strict keys and the tables come from an earlier whole point, which was closed at this time.
+    EarlierStrictKeys {
+        closed: WallTime,
+    },
     /// `last_whole` is the time at which the last earlier whole point was closed.
     MaySplit {
         last_whole: Option<WallTime>,
@@ -90,18 +109,39 @@ pub(super) async fn choose(catalog: &Catalog, wanted: &Wanted<'_>) -> Result<Pla
     let heads = catalog.heads().await?;
     let cluster = choose_cluster(catalog, &heads, wanted)?;
     let newest = load(catalog, &cluster, candidates(catalog, &heads, &cluster, wanted.at)?).await?;
-    if newest.points.is_empty() || is_whole(&newest.points, wanted.buckets) {
-        return plan_of(catalog, newest, Wholeness::Whole, wanted).await;
+    let needs_no_proof = wanted.choice != PointChoice::Whole && !may_have_transactions(&newest.points, wanted.buckets);
+    if newest.points.is_empty() || needs_no_proof || is_whole(&newest.points, wanted.buckets) {
+        return plan_of(catalog, newest, None, Wholeness::Whole, wanted).await;
     }
     let own = Vec::from_iter(heads.iter().filter(|head| cluster.has(&head.scope.cluster)));
     let earlier = last_whole(catalog, &own, wanted.buckets, wanted.at).await?;
+    let closed = earlier.as_ref().map(|points| points.times.closed);
     // By the time of a whole point, one of its workers may already have closed another point.
-    if wanted.whole || earlier.as_ref().is_some_and(|points| Some(points.times.closed) == wanted.at) {
-        let whole = load(catalog, &cluster, earlier.ok_or(BackupError::NoWholePoint)?.candidates).await?;
-        return plan_of(catalog, whole, Wholeness::Whole, wanted).await;
+    let choice = if closed.is_some() && closed == wanted.at { PointChoice::Whole } else { wanted.choice };
+    match (choice, earlier) {
+        (PointChoice::Newest, _) => {
+            plan_of(catalog, newest, None, Wholeness::MaySplit { last_whole: closed }, wanted).await
+        }
+        (PointChoice::Whole | PointChoice::WholeWithin(_), None) => Err(BackupError::NoWholePoint),
+        (PointChoice::Whole, Some(whole)) => {
+            plan_of(catalog, load(catalog, &cluster, whole.candidates).await?, None, Wholeness::Whole, wanted).await
+        }
+        (PointChoice::WholeWithin(limit), Some(whole)) => {
+            let closed = whole.times.closed;
+            let gap = closed.until(last_strict_state(&newest.points, wanted));
+            if gap > limit {
+                return Err(BackupError::OldWholePoint { closed, gap });
+            }
+            let whole = load(catalog, &cluster, whole.candidates).await?;
+            plan_of(catalog, newest, Some(whole), Wholeness::EarlierStrictKeys { closed }, wanted).await
+        }
     }
-    let last_whole = earlier.map(|points| points.times.closed);
-    plan_of(catalog, newest, Wholeness::MaySplit { last_whole }, wanted).await
+}
+
+/// When a wanted strict bucket or table was last saved. All partitions count, so that all workers decide alike.
+fn last_strict_state(points: &[Manifest], wanted: &Wanted<'_>) -> WallTime {
+    let coverage = Coverage::of(points, wanted.buckets, points[0].scope.all_partitions());
+    coverage.strict().flat_map(|(_, of)| &of.shares).map(|share| share.state.closed).max().unwrap_or_default()
 }
 
 async fn load<'a>(
@@ -114,7 +154,7 @@ async fn load<'a>(
         match Manifest::load(&catalog.target, name).await {
             Ok(point) if cluster.has(&point.scope.cluster) => {
                 loaded.found.push((name, files));
-                loaded.points.push(point);
+                loaded.points.push(Manifest { whole: proof_of(&point, (name, files)), ..point });
             }
             Ok(_) => {}
             Err(error) if error.is_in_backup() => drop(loaded.unreadable.get_or_insert((name.closed, error))),
@@ -124,18 +164,20 @@ async fn load<'a>(
     Ok(loaded)
 }
 
-async fn plan_of(
+/// With `whole`, the strict buckets and the tables come from those points.
+async fn plan_of<'a>(
     catalog: &Catalog,
-    Loaded { found, points, unreadable }: Loaded<'_>,
+    Loaded { mut found, mut points, unreadable }: Loaded<'a>,
+    whole: Option<Loaded<'a>>,
     wholeness: Wholeness,
     wanted: &Wanted<'_>,
 ) -> Result<Plan, BackupError> {
-    let Some(newest) = points.first() else {
+    let Some(scope) = points.first().map(|newest| newest.scope.clone()) else {
         return Err(unreadable.map_or(BackupError::NoBackup { target: catalog.target.to_string() }, |(_, error)| error));
     };
     check_order(&points, wanted)?;
-    let partitions = partitions_in(wanted.partitions.clone(), newest.scope.partition_count)?;
-    let coverage = Coverage::of(&points, wanted.buckets, partitions);
+    let partitions = partitions_in(wanted.partitions.clone(), scope.partition_count)?;
+    let mut coverage = Coverage::of(&points, wanted.buckets, partitions.clone());
     // An unreadable point is harmless only if later points have everything. Otherwise another time would be restored silently.
     if let Some((closed, error)) = unreadable {
         let knows_all_buckets = wanted.buckets.is_some() || points.iter().any(|point| point.has_in_scope(None));
@@ -143,7 +185,23 @@ async fn plan_of(
             return Err(error);
         }
     }
-    let deleted_tables = check_deleted_tables(catalog, &coverage, &found, &points, wanted).await?;
+    let mut later = Vec::new();
+    let mut later_through = None;
+    let first_strict = if whole.is_some() { points.len() } else { 0 };
+    if let Some(whole) = whole {
+        let earlier = Coverage::of(&whole.points, wanted.buckets, partitions);
+        let earlier_through = earlier.complete_through();
+        later = coverage.take_strict_from(earlier, first_strict);
+        later_through = (!later.is_empty()).then_some(earlier_through);
+        found.extend(whole.found);
+        points.extend(whole.points);
+    }
+    if let Some(bucket) = later.first().filter(|_| wanted.buckets.is_some()) {
+        return Err(BackupError::NotInWholePoint(bucket.clone()));
+    }
+    let strict_points = &points[first_strict..];
+    let deleted_tables =
+        check_deleted_tables(catalog, &coverage, &found[first_strict..], strict_points, wanted).await?;
     let is_unknown = |name: &&BucketName| !with_each_type(name).any(|bucket| coverage.has(&bucket));
     if let Some(name) = wanted.buckets.into_iter().flatten().find(is_unknown) {
         return Err(BackupError::NoBucket(name.clone()));
@@ -153,7 +211,7 @@ async fn plan_of(
     }
     check_replacement(&coverage, wanted)?;
     let mut sources = sources(catalog, &coverage, &found, &points).await?;
-    if wholeness == Wholeness::Whole {
+    if !matches!(wholeness, Wholeness::MaySplit { .. }) {
         sources.iter_mut().try_for_each(|source| source.undo_later_transactions(catalog))?;
     }
     let recent = sources.first().map(|source| source.point.closed.before(NOTABLE_AGE));
@@ -163,16 +221,38 @@ async fn plan_of(
         .elsewhere
         .iter()
         .map(|(table, home)| format!("the table {table} is left to the worker with partition {home}"));
+    let mut notes = Vec::from_iter(note_on_strict_keys(wholeness, &later));
+    notes.extend(older.map(note).chain(coverage.unlisted()).chain(left_out).chain(deleted_tables));
     Ok(Plan {
         sources,
         wholeness,
-        is_own_cluster: wanted.own.has(&newest.scope.cluster),
-        cluster: newest.scope.cluster.clone(),
-        complete_through: coverage.complete_through(),
-        notes: older.map(note).chain(coverage.unlisted()).chain(left_out).chain(deleted_tables).collect(),
+        has_transactions: may_have_transactions(strict_points, wanted.buckets),
+        unselected: unselected(strict_points, wanted),
+        is_own_cluster: wanted.own.has(&scope.cluster),
+        cluster: scope.cluster,
+        complete_through: later_through.into_iter().fold(coverage.complete_through(), WallTime::min),
+        notes,
         elsewhere: coverage.elsewhere.keys().cloned().collect(),
         missing: coverage.buckets.iter().filter(|(_, of)| !of.is_whole).map(|(bucket, _)| bucket.clone()).collect(),
     })
+}
+
+/// Says what the restore leaves out. `later` are the buckets that only the newest point has.
+fn note_on_strict_keys(wholeness: Wholeness, later: &[BucketName]) -> Option<String> {
+    let Wholeness::EarlierStrictKeys { closed } = wholeness else { return None };
+    let buckets = if later.is_empty() { String::new() } else { format!(", and all of {}", super::labels(later)) };
+    Some(format!(
+        "strict keys and tables come from the last whole point, closed at {}, so that no transaction is split. That leaves \
+         out their later writes{buckets}",
+        utc(closed)
+    ))
+}
+
+fn unselected(points: &[Manifest], wanted: &Wanted<'_>) -> Option<BucketName> {
+    let names = wanted.buckets?;
+    let all = Coverage::of(points, None, points.first()?.scope.all_partitions());
+    let is_wanted = |bucket: &BucketName| with_each_type(bucket).any(|name| names.contains(&name));
+    all.strict().map(|(bucket, _)| bucket).find(|bucket| !is_wanted(bucket)).cloned()
 }
 
 /// The restored cluster's own backup is no safe default: after the loss of a cluster, a timer may back up its empty successor.

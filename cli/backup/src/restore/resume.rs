@@ -11,7 +11,7 @@ use starling_core::codec;
 use starling_core::wall::WallTime;
 
 use super::plan::Plan;
-use super::{Restore, RestoreOptions};
+use super::{PointChoice, Restore, RestoreOptions};
 use crate::catalog::MAX_FILES_AT_ONCE;
 use crate::checkpoint::{Checkpoint, MAX_CHECKPOINT_AGE};
 use crate::data_file::checksum;
@@ -67,12 +67,23 @@ impl Restore {
 
 /// A hash of the cluster, the target, and the options that decide what is written.
 fn fingerprint(options: &RestoreOptions, client: &Client, target: &Target) -> String {
-    let RestoreOptions { at, buckets, prefix, partitions, into, replaces, revives_expired, cluster, whole, .. } =
-        options;
-    let options = (at, buckets, prefix, partitions, into, replaces, revives_expired);
+    let RestoreOptions {
+        relative_at,
+        buckets,
+        prefix,
+        partitions,
+        into,
+        replaces,
+        revives_expired,
+        cluster,
+        choice,
+        ..
+    } = options;
+    let options = (options.absolute_at(), buckets, prefix, partitions, into, replaces, revives_expired);
     let mut bytes = codec::encode(&(client.layout().cluster(), target.to_string(), options));
     bytes.extend(cluster.iter().flat_map(|cluster| cluster.bytes()));
-    bytes.extend(whole.then_some(1));
+    bytes.extend((*choice == PointChoice::Whole).then_some(1));
+    bytes.extend(relative_at.iter().flat_map(|text| text.bytes()));
     checksum(&bytes)
 }
 

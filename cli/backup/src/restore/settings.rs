@@ -14,9 +14,6 @@ use crate::definitions::{Destination, Resets, SavedBucket};
 use crate::error::utc;
 use crate::{BackupError, CALL_TIMEOUT, Definitions};
 
-const SPLIT_NOTE: &str = "a transaction that has written both a restored bucket and an unchanged bucket is undone only in \
-                          part: if an unchanged bucket is newer than the point, empty it";
-
 impl Restore {
     /// Settings also apply to the keys outside a prefix.
     pub fn replaces_settings(&self) -> bool {
@@ -26,6 +23,12 @@ impl Restore {
     /// The newest definitions that have users.
     pub fn users(&self) -> Option<&Definitions> {
         self.definitions.iter().flatten().find(|definitions| definitions.user_count().is_some())
+    }
+
+    /// The buckets with saved rules or settings that this build cannot set.
+    pub fn with_unknown_settings(&self) -> Vec<&BucketName> {
+        let buckets = self.buckets().into_iter().map(|(bucket, _)| bucket);
+        buckets.filter(|bucket| self.saved_bucket(bucket).is_some_and(|saved| !saved.is_understood())).collect()
     }
 
     /// Waits until the cluster uses the result, and returns notes for the user. Call this before [`Restore::write`], because
@@ -65,11 +68,7 @@ impl Restore {
         let others = in_use.difference(&restored).filter(|bucket| !elsewhere.contains(*bucket));
         let others = Vec::from_iter(others.filter(|bucket| self.was_asked_to_replace(bucket)));
         if !others.is_empty() {
-            notes.push(format!("not in the restore point, and left unchanged: {}", labels(others.iter().copied())));
-        }
-        let is_strict = |bucket: &BucketName| bucket.properties().uses_paxos();
-        if others.into_iter().any(is_strict) && restored.iter().any(is_strict) {
-            notes.push(SPLIT_NOTE.to_owned());
+            notes.push(format!("not in the restore point, and left unchanged: {}", labels(others)));
         }
         Ok(notes)
     }

@@ -46,10 +46,23 @@ struct RecordCounts {
 
 impl Restore {
     pub(super) async fn slices(&self, keys_per_slice: u64) -> Result<Vec<Slice<'_>>, BackupError> {
+        self.slices_of(|_| true, self.options.replaces, keys_per_slice).await
+    }
+
+    /// With `finds_others`, the slices track all keys, so that a pass can find the keys that only the cluster has.
+    pub(super) async fn slices_of(
+        &self,
+        is_wanted: fn(&BucketName) -> bool,
+        finds_others: bool,
+        keys_per_slice: u64,
+    ) -> Result<Vec<Slice<'_>>, BackupError> {
         let mut slices = Vec::new();
         for source in &self.plan.sources {
             for (bucket, BucketFiles { partitions, changes, scan }) in &source.buckets {
-                let tracks_scan = self.options.replaces || self.is_linked(bucket);
+                if !is_wanted(bucket) {
+                    continue;
+                }
+                let tracks_scan = finds_others || self.is_linked(bucket);
                 let tracked_scan: &[DataFile] = if tracks_scan { scan.as_slice() } else { &[] };
                 let keys: u64 = changes.iter().chain(tracked_scan).map(|file| file.records).sum();
                 let count = keys.div_ceil(keys_per_slice).max(1) as usize;

@@ -24,8 +24,6 @@ pub struct Counts {
     pub kept: u64,
     /// Values that have expired while they lay in the backup, and are left out.
     pub expired: u64,
-    /// The strict keys and the items among `changed` and `deleted`.
-    pub replaced_strict: u64,
 }
 
 /// Why a restore is no success, although the backup is intact and the cluster answers.
@@ -192,6 +190,5 @@ impl AddAssign for Counts {
         self.unchanged += other.unchanged;
         self.kept += other.kept;
         self.expired += other.expired;
-        self.replaced_strict += other.replaced_strict;
     }
 }

@@ -19,6 +19,7 @@ use starling_core::access::{BucketPattern, Permission};
 use starling_proto::control::call;
 use starling_proto::strict::PARTITION_CLOSED;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
 
 use super::options::JobArgs;
 use super::progress::with_bar;
@@ -40,7 +41,8 @@ an interruption, the same command continues. If some buckets cannot be read, the
 then fails. The last restore point is whole: it has each transaction completely or not at all.
 
 With --follow, the command runs until SIGINT or SIGTERM, and a point is whole if a minute has passed since the last whole \
-point. If the cluster or the target fails, it keeps trying for an hour.";
+point. If the cluster or the target fails, it keeps trying for an hour. After the signal, it takes a last whole point, and \
+fails if that takes over 45 s or a second signal arrives.";
 
 /// Without `--follow`, the command fails if none of this many points is complete through its start.
 const MOST_POINTS: usize = 10;
@@ -67,6 +69,15 @@ const NOTABLE_LAG: Duration = Duration::from_secs(60);
 /// A point that makes no progress for this long gets a note. The library waits out an outage in silence.
 const NOTABLE_STALL: Duration = Duration::from_secs(30);
 
+/// After a signal, `--follow` has this long for its last point. The Helm chart's grace period is longer.
+const STOP_WITHIN: Duration = Duration::from_secs(45);
+/// Before one of several workers ends, it waits this long for the last cuts of the other workers.
+const WORKER_LINGERS: Duration = Duration::from_secs(2);
+/// A worker then waits this many times for the other workers to save its last cut.
+const MOST_LINGERINGS: usize = 10;
+/// After this time without a whole point, `--follow` stops recording its points, so that the backup's age grows.
+const RECORD_SPLIT_FOR: Duration = Duration::from_secs(5 * 60);
+
 /// Back up the cluster while it serves: everything at first, and later only the changes
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -85,6 +96,9 @@ pub struct CreateArgs {
     /// How many stretches of a large strict bucket or table are scanned at once, from 1 to 64
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = RangedU64ValueParser::<usize>::new().range(1..=MAX_PARALLEL as u64))]
     parallel: usize,
+    /// Succeed even if the last point is not whole; a restore of that point needs --allow-split too
+    #[arg(long)]
+    allow_split: bool,
     /// Encrypt for this public key from `age-keygen`; repeat it for up to 16 keys
     #[arg(long, value_name = "RECIPIENT")]
     encrypt_to: Vec<String>,
@@ -98,6 +112,7 @@ struct Job<'a> {
     control: Option<ControlClient>,
     progress: Progress,
     follows: bool,
+    allows_split: bool,
     has_point: bool,
     /// The connections so far. Each one begins with another node.
     connections: usize,
@@ -111,14 +126,30 @@ pub async fn run(args: CreateArgs, global: &Global, out: &Out) -> Result<(), Fai
     let mut interrupts = listen_for_ctrl_c()?;
     let mut terminations =
         signal(SignalKind::terminate()).map_err(|error| Failure::io("listen for SIGTERM", &error))?;
-    let mut shortfall = None;
+    let mut next_signal = async || {
+        tokio::select! {
+            _ = interrupts.recv() => {}
+            _ = terminations.recv() => {}
+        }
+    };
+    let stop = Notify::new();
+    let gives_up = async {
+        next_signal().await;
+        out.note(with_time("stopping after a last restore point; another ctrl-C stops at once"));
+        stop.notify_one();
+        let _ = tokio::time::timeout(STOP_WITHIN, next_signal()).await;
+    };
+    let work = async {
+        let mut job = Job::open(&args, global, out).await?;
+        job.follow(args.interval, &stop).await?;
+        job.end().await
+    };
     tokio::select! {
-        ended = async { Job::open(&args, global, out).await?.follow(args.interval, &mut shortfall).await } => return ended,
-        _ = interrupts.recv() => {}
-        _ = terminations.recv() => {}
+        ended = work => ended?,
+        () = gives_up => return Err(unfinished_stop("the backup has stopped before its last restore point")),
     }
     out.note(with_time("stopped; the same command continues after the last restore point"));
-    shortfall.map_or(Ok(()), |shortfall| Err(incomplete(shortfall)))
+    Ok(())
 }
 
 impl<'a> Job<'a> {
@@ -142,8 +173,17 @@ impl<'a> Job<'a> {
         let control = cluster.control(0).await?;
         let clock = ClusterClock::read(&control).await.map_err(BackupError::from)?;
         let backup = Backup::open(cluster.client.clone(), &control, target, options, progress.clone()).await?;
-        let (control, follows) = (Some(control), args.follow);
-        let job = Job { backup, cluster, control, progress, follows, has_point: false, connections: 0, out };
+        let job = Job {
+            backup,
+            cluster,
+            control: Some(control),
+            progress,
+            follows: args.follow,
+            allows_split: args.allow_split,
+            has_point: false,
+            connections: 0,
+            out,
+        };
         if let Some(warning) = clock.warning() {
             job.warn(warning);
         }
@@ -168,26 +208,25 @@ impl<'a> Job<'a> {
     }
 
     /// Takes points until one is whole, and has every write that was acknowledged before the first one began.
-    async fn complete(mut self) -> Result<(), Failure> {
+    async fn complete(&mut self) -> Result<(), Failure> {
         let (mut began, mut behind_since) = (None, None::<Instant>);
         let mut failed_cuts = 0;
         for number in 1..=MOST_POINTS {
             let point = self.next_point(IfIdle::Write).await?.expect("the point is not skipped");
             self.out.print(&PointReport::from(&point))?;
-            self.record().await;
+            if !self.lacks_proof(&point) {
+                self.record().await;
+            }
             let began = *began.get_or_insert(point.began);
             match shortfall_of(&point) {
+                // Workers share a cut, which may be older than this point's start. The next cut comes some seconds later.
+                None if point.complete_through < began && self.follows => tokio::time::sleep(3 * PAUSE_STEP).await,
                 None if point.complete_through < began => {}
                 None => {
                     let Some(reason) = point.not_whole else { return Ok(()) };
-                    if !reason.is_temporary() {
-                        self.warn(&may_split(&reason));
-                        return Ok(());
-                    }
                     failed_cuts += 1;
-                    if failed_cuts == MOST_CUTS || number == MOST_POINTS {
-                        let hint = "all keys are saved; the same command adds a whole point";
-                        return Err(Failure::new(Kind::Incomplete, may_split(&reason)).hint(hint));
+                    if !reason.is_temporary() || failed_cuts == MOST_CUTS || number == MOST_POINTS {
+                        return if self.allows_split { Ok(()) } else { Err(not_whole(&reason)) };
                     }
                     self.control = None;
                     tokio::time::sleep(2 * PAUSE_STEP).await;
@@ -210,25 +249,26 @@ impl<'a> Job<'a> {
         ))
     }
 
-    /// Ends only with a failure. `shortfall` always says what the last point lacks.
-    async fn follow(mut self, interval: Duration, shortfall: &mut Option<String>) -> Result<(), Failure> {
+    /// Takes points until `stop` is notified. It finishes the running point, because that point may have opened a cut.
+    async fn follow(&mut self, interval: Duration, stop: &Notify) -> Result<(), Failure> {
         self.note(&format!("taking a restore point every {}, until ctrl-C", humantime::format_duration(interval)));
         let record_every = if self.backup.is_one_of_several_workers() { WORKER_RECORDS_EVERY } else { RECORD_EVERY };
         let (mut next_write, mut next_record, mut had_users) = (Instant::now(), Instant::now(), false);
+        let mut shortfall = None;
         let mut has_warned_of_split = false;
         let mut last_whole = Instant::now();
         loop {
             let (began, is_first) = (Instant::now(), !self.has_point);
             if let Some(point) = self.next_point(if began < next_write { IfIdle::Skip } else { IfIdle::Write }).await? {
                 next_write = began + LONGEST_IDLE.min(IDLE_INTERVALS * interval);
-                let previous = std::mem::replace(shortfall, shortfall_of(&point));
-                let has_changed = previous != *shortfall;
+                let previous = std::mem::replace(&mut shortfall, shortfall_of(&point));
+                let has_changed = previous != shortfall;
                 let lags = shortfall.is_none() && point.complete_through.until(point.closed) >= NOTABLE_LAG;
                 let is_trouble = has_changed || lags || !point.rescanned.is_empty() || began.elapsed() >= NOTABLE_STALL;
                 if self.out.is_json() || is_first || point.is_full || is_trouble {
                     self.out.print(&PointReport::from(&point))?;
                 }
-                match shortfall {
+                match &shortfall {
                     Some(shortfall) if has_changed => self.warn(&format!("{shortfall}; each point tries again")),
                     None if has_changed => self.note("the backup is complete again"),
                     _ => {}
@@ -238,6 +278,7 @@ impl<'a> Job<'a> {
                         has_warned_of_split = false;
                         last_whole = Instant::now();
                     }
+                    Some(_) if self.allows_split => {}
                     // A bucket that is behind has its own warning.
                     Some(NotWhole::NotDue | NotWhole::Behind) => {}
                     Some(NotWhole::Busy) if last_whole.elapsed() < 2 * WHOLE_INTERVAL => {}
@@ -247,12 +288,41 @@ impl<'a> Job<'a> {
                 if std::mem::replace(&mut had_users, point.has_users) && !point.has_users {
                     self.warn("the backup no longer has users and roles, because you lack the permission `admin`");
                 }
-                if next_record <= Instant::now() {
+                let is_restorable = !self.lacks_proof(&point) || last_whole.elapsed() < RECORD_SPLIT_FOR;
+                if is_restorable && next_record <= Instant::now() {
                     next_record = Instant::now() + if self.record().await { record_every } else { FOLLOW_RETRY_FOR };
                 }
             }
-            self.backup.pause(self.control.as_ref(), interval.saturating_sub(began.elapsed())).await;
+            tokio::select! {
+                biased;
+                () = stop.notified() => return Ok(()),
+                () = self.backup.pause(self.control.as_ref(), interval.saturating_sub(began.elapsed())) => {}
+            }
         }
+    }
+
+    /// Ends `--follow` with a whole point that has every write from before the stop.
+    async fn end(&mut self) -> Result<(), Failure> {
+        self.backup.prepare_to_end();
+        self.complete().await?;
+        if !self.backup.is_one_of_several_workers() || self.allows_split {
+            return Ok(());
+        }
+        for _ in 0..MOST_LINGERINGS {
+            self.backup.pause(self.control.as_ref(), WORKER_LINGERS).await;
+            if self.backup.is_invited() {
+                self.complete().await?;
+            } else if self.backup.is_cut_shared().await? {
+                return Ok(());
+            }
+        }
+        Err(unfinished_stop("other workers have not saved their parts of the last whole point")
+            .hint("start all workers again, and stop them at the same time"))
+    }
+
+    /// Whether a restore would not take the strict keys of this point. A bucket that is behind keeps its old time anyway.
+    fn lacks_proof(&self, point: &Point) -> bool {
+        !self.allows_split && !matches!(point.not_whole, None | Some(NotWhole::Behind))
     }
 
     async fn next_point(&mut self, if_idle: IfIdle) -> Result<Option<Point>, Failure> {
@@ -340,6 +410,17 @@ fn shortfall_of(point: &Point) -> Option<String> {
 
 fn may_split(reason: &NotWhole) -> String {
     format!("the restore point is not whole, so it may hold a part of a transaction: {reason}")
+}
+
+fn not_whole(reason: &NotWhole) -> Failure {
+    let remedy = if reason.is_temporary() { "the same command adds a whole point, and " } else { "" };
+    Failure::new(Kind::Incomplete, may_split(reason))
+        .hint(format!("all keys are saved; {remedy}--allow-split accepts a point that is not whole"))
+}
+
+fn unfinished_stop(reason: &str) -> Failure {
+    Failure::new(Kind::Incomplete, format!("{reason}, so a restore may lack the latest writes"))
+        .hint("the same command continues")
 }
 
 fn incomplete(shortfall: String) -> Failure {

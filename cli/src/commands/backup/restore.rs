@@ -8,29 +8,33 @@ use clap::Args;
 use starling_admin::bucket_names::NamedBucket;
 use starling_admin::clock::ClusterClock;
 use starling_admin::units::{moment, plural, wall_time};
-use starling_backup::{BackupError, Counts, MissingIndex, Progress, Restore, RestoreOptions, Wholeness};
+use starling_backup::{
+    BackupError, Counts, MissingIndex, PointChoice, Progress, Restore, RestoreOptions, RestoredUsers, Wholeness,
+};
 use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 
-use super::Cluster;
 use super::options::{IdentityArg, JobArgs};
 use super::progress::with_bar;
+use super::{Cluster, TIMEOUT};
 use crate::args::time::{local_zone, parse_time};
 use crate::args::{Global, bytes_parser, parse_duration};
 use crate::output::{Failure, Kind, Out};
-use crate::report::backup::{both_times, exact_time};
+use crate::report::backup::both_times;
 use crate::report::restored::{RestoredReport, source};
 
 const EXAMPLES: &str = "\
 Examples:
   starling restore /mnt/backups --users    into a new cluster
-  starling restore /mnt/backups --whole    without parts of transactions
   starling restore /mnt/backups --at '2026-12-26 09:00' --bucket carts
   starling restore /mnt/backups --at '2026-12-26 09:00' --bucket carts --replace
   starling restore /mnt/backups --at 09:00 --bucket carts --into carts-old
 
 The command restores the last point that was closed by the time of --at. A time without an offset or `UTC` is in the zone of \
 this machine. Without --replace, only keys that have no value are written. After an interruption, the same command continues.
+
+No transaction is restored in part. Strict keys and tables come from the last whole point, and the command fails before its \
+first write if it would restore only some of them.
 
 Restore a linked bucket in one region at a time. The links carry the restored values to the other regions.";
 
@@ -44,9 +48,18 @@ pub struct RestoreArgs {
     /// The time, such as '2026-12-26 09:00', 09:00, 'yesterday 18:30' or '2h ago' [default: the last restore point]
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
-    /// Take the last whole point by that time, which has each transaction completely or not at all
+    /// Take all buckets from the last whole point by that time, however old it is
     #[arg(long)]
     whole: bool,
+    /// Fail if going back to the last whole point leaves out more than this duration of writes to strict keys and tables
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration, conflicts_with_all = ["whole", "allow_split"])]
+    whole_within: Duration,
+    /// Restore some strict keys or tables, although their transactions may have written keys that stay as they are
+    #[arg(long)]
+    allow_partial: bool,
+    /// Take the newest point even if it may hold parts of transactions; includes --allow-partial
+    #[arg(long)]
+    allow_split: bool,
     /// The cluster whose backup is restored, if the target has backups of several; `backup list` shows the ids
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
@@ -88,9 +101,25 @@ impl RestoreArgs {
         (!self.dry_run).then(|| CONTINUES.to_owned())
     }
 
+    fn choice(&self) -> PointChoice {
+        if self.whole {
+            PointChoice::Whole
+        } else if self.allow_split {
+            PointChoice::Newest
+        } else {
+            PointChoice::WholeWithin(self.whole_within)
+        }
+    }
+
     fn time(&self, now: WallTime) -> Result<Option<WallTime>, Failure> {
         let at = self.at.as_deref().map(|text| parse_time(text, now, &local_zone())).transpose();
         at.map_err(|reason| Failure::usage(format!("--at: {reason}")))
+    }
+
+    /// The text of `--at`, if it would mean another time next week.
+    fn relative_time(&self, now: WallTime) -> Option<String> {
+        const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+        self.at.clone().filter(|_| self.time(now).ok() != self.time(now.after(WEEK)).ok())
     }
 }
 
@@ -108,6 +137,9 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
     }
     let indexes = if args.no_indexes { Vec::new() } else { restore.missing_indexes().await? };
     let tables = restore.plan_tables(!args.no_indexes).await?;
+    with_bar(restore.check_transactions(), &progress, out).await?;
+    let unknown = restore.with_unknown_settings().into_iter();
+    let mut omitted = Vec::from_iter(unknown.map(|bucket| format!("some settings of {}", bucket.label())));
     let (counts, mut notes) = if args.dry_run {
         let mut notes = restore.restore_settings(true).await?;
         notes.extend(restore.replaces_settings().then(|| RESTORES_SETTINGS.to_owned()));
@@ -123,7 +155,8 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         } else {
             with_bar(restore.verify(), &progress, out).await?;
         }
-        let notes = restore_definitions(&args, &cluster, &mut restore).await.map_err(ended_early)?;
+        let (notes, refused) = restore_definitions(&args, &cluster, &mut restore).await.map_err(ended_early)?;
+        omitted.extend(refused);
         let written = with_bar(write(&args, &restore, &indexes), &progress, out).await;
         // A failed restore has no report that would show the notes.
         (
@@ -134,8 +167,6 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         )
     };
     notes.extend(tables.notes);
-    notes.extend(restore.note_on_selection(counts));
-    notes.extend(restore.note_on_transactions(counts).await);
     let indexes = indexes.iter().map(MissingIndex::label).chain(tables.indexes).collect();
     let report = report(&args, &restore, indexes, counts, notes);
     out.print(&report)?;
@@ -145,6 +176,10 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
             report.missing.join(", ")
         ))
         .hint("`starling backup list` shows what the backups lack; `--bucket` restores only the named buckets"));
+    }
+    if !omitted.is_empty() && !args.dry_run {
+        return Err(Failure::failed(format!("all else is restored, but not {}", omitted.join(", ")))
+            .hint("the notes have the reasons; a backup by a newer release needs a newer `starling`"));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -169,7 +204,9 @@ async fn plan(
     let checkpoint = args.job.checkpoint("restore", &cluster.client, others)?;
     let options = RestoreOptions {
         at: args.time(clock.latest())?,
-        whole: args.whole,
+        relative_at: args.relative_time(clock.latest()),
+        choice: args.choice(),
+        allows_partial: args.allow_partial || args.allow_split,
         buckets: args.job.buckets(),
         prefix: args.prefix.clone(),
         partitions: args.job.partitions.clone(),
@@ -190,12 +227,6 @@ async fn plan(
         out.note(format!("the point is from {}", source(cluster, false)));
     }
     restore.notes().iter().for_each(|note| out.note(note));
-    if let Wholeness::MaySplit { last_whole } = restore.wholeness() {
-        let advice = last_whole.map_or("the backup has no earlier whole point".to_owned(), |closed| {
-            format!("`--whole` restores the last whole point, closed at {}", exact_time(&moment(closed)))
-        });
-        out.warn(format!("the point is not whole, so it may hold a part of a transaction: {advice}"));
-    }
     restore.missing().iter().for_each(|bucket| out.warn(format!("the point lacks keys of {}", bucket.label())));
     if restore.is_resumed() {
         out.note(format!("continuing an interrupted restore; to start over, delete {}", checkpoint.display()));
@@ -222,24 +253,32 @@ fn confirm(args: &RestoreArgs, restore: &Restore, counts: Counts, out: &Out) -> 
     }
 }
 
-/// Restores the settings of the buckets, the tables and the users, and returns notes.
+/// Restores the settings of the buckets, the tables and the users. Returns notes, and the users and roles that the cluster
+/// has refused.
 async fn restore_definitions(
     args: &RestoreArgs,
     cluster: &Cluster,
     restore: &mut Restore,
-) -> Result<Vec<String>, BackupError> {
+) -> Result<(Vec<String>, Vec<String>), BackupError> {
     restore.mark_buckets().await?;
     let mut notes = restore.restore_settings(false).await?;
     restore.create_tables().await?;
-    if let Some(users) = restore.users().filter(|_| args.users) {
-        notes.extend(users.restore_users(&cluster.control(0).await?, args.replace).await?);
-    }
-    Ok(notes)
+    let users = match restore.users().filter(|_| args.users) {
+        Some(users) => users.restore_users(&cluster.control(0).await?, args.replace).await?,
+        None => RestoredUsers::default(),
+    };
+    notes.extend(users.notes);
+    Ok((notes, users.refused))
 }
 
 async fn write(args: &RestoreArgs, restore: &Restore, indexes: &[MissingIndex]) -> Result<Counts, BackupError> {
     restore.create_indexes(indexes).await?;
-    let counts = restore.write().await?;
+    let written = restore.write().await;
+    if written.is_err() {
+        let _ = tokio::time::timeout(TIMEOUT, restore.renew_marks()).await;
+    }
+    let counts = written?;
+    restore.renew_marks().await?;
     if !args.no_indexes {
         restore.wait_for_indexes().await?;
     }
@@ -265,7 +304,7 @@ fn report(
     counts: Counts,
     mut notes: Vec<String>,
 ) -> RestoredReport {
-    let Counts { created, changed, deleted, unchanged, kept, expired, .. } = counts;
+    let Counts { created, changed, deleted, unchanged, kept, expired } = counts;
     if !args.users && args.job.buckets().is_none() && restore.users().is_some() {
         notes.push("the users and roles in the backup are not restored; `--users` adds them".to_owned());
     }
@@ -279,9 +318,10 @@ fn report(
         resumed: restore.is_resumed(),
         complete_through: moment(restore.complete_through()),
         closed: moment(restore.closed()),
-        whole: restore.wholeness() == Wholeness::Whole,
+        whole: !matches!(restore.wholeness(), Wholeness::MaySplit { .. }),
         last_whole: match restore.wholeness() {
             Wholeness::Whole => None,
+            Wholeness::EarlierStrictKeys { closed } => Some(moment(closed)),
             Wholeness::MaySplit { last_whole } => last_whole.map(moment),
         },
         buckets: restore.buckets().into_iter().map(|(bucket, _)| bucket.label()).collect(),

@@ -140,7 +140,8 @@ impl Site {
         let time = at.map(|at| format!("--at {}", moment(at))).unwrap_or_default();
         let replace = if replaces { "--replace -y" } else { "" };
         let before = self.read(Key::all()).await;
-        let output = self.run(&format!("restore {keys} {time} {replace}"), &[target]).await;
+        // The model judges the newest point. During an outage, a point cannot prove that no transaction has run.
+        let output = self.run(&format!("restore {keys} {time} {replace} --allow-split"), &[target]).await;
         if output.code != Some(0) {
             return Err(output.stderr);
         }

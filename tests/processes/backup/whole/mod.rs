@@ -2,6 +2,8 @@
 
 mod outages;
 mod points;
+mod splits;
+mod stops;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

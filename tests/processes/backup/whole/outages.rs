@@ -46,7 +46,7 @@ async fn a_cluster_with_full_disks_gets_a_whole_point() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs `make old-upgrades`"]
-async fn a_backup_warns_until_the_upgrade_from_c6244a5b_has_ended() {
+async fn a_backup_fails_until_the_upgrade_from_c6244a5b_has_ended() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::start_build(2, previous_release).await;
     let starling = Starling::of_node(&cluster, 1);
@@ -57,21 +57,21 @@ async fn a_backup_warns_until_the_upgrade_from_c6244a5b_has_ended() {
         cluster.stop(index);
         cluster.restart(index).await;
     };
-    let assert_warns = || {
+    let assert_fails = || {
         run(&starling, "transact --add east 0 -1 --add west 0 1");
         let created = starling.run(&target.backup_args("create", &[]));
-        assert!(created.code == Some(0) && created.stderr.contains("whole points need"), "{}", created.stderr);
+        assert!(created.code == Some(4) && created.stderr.contains("whole points need"), "{}", created.stderr);
     };
-    assert_warns();
+    assert_fails();
     upgrade(&mut cluster, 1, &[]).await;
-    assert_warns();
+    assert_fails();
     upgrade(&mut cluster, 2, &["--allow-downgrade", "on"]).await;
-    assert_warns();
+    assert_fails();
     assert_eq!(counter(&cluster, "cuts_opened").await, 0);
 
     upgrade(&mut cluster, 2, &[]).await;
     starling_tests::eventually("a point is whole", || async {
-        if last_point(&target, 0, &[])["whole"] == true { Ok(()) } else { Err("not yet".to_owned()) }
+        if last_point(&target, 0, &["--allow-split"])["whole"] == true { Ok(()) } else { Err("not yet".to_owned()) }
     })
     .await;
     target.restore(&["--whole", "--bucket", "west", "--into", "copy"]);

@@ -1,4 +1,4 @@
-//! Which points are whole, and what a restore says of the others.
+//! Which points are whole, and which of them a restore takes.
 
 use std::path::Path;
 use std::{env, fs};
@@ -24,8 +24,6 @@ async fn each_single_backup_ends_in_a_whole_point_and_the_marks_are_swept() {
         assert_eq!((&point["whole"], &point["closed"]), (&json!(true), &last_whole(&target)));
         auditor.audit(&target, &[]).await;
     }
-    let report = auditor.restore(&target, &["--bucket", "east"]);
-    assert!(report["notes"].to_string().contains("restored only in part"), "{report}");
 
     // A worker leaves its cut open for the other workers, so the nodes have to close it.
     let opened = counter(&cluster, "cuts_opened").await;
@@ -42,7 +40,7 @@ async fn each_single_backup_ends_in_a_whole_point_and_the_marks_are_swept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_begins_with_a_whole_point_and_a_restore_of_a_later_point_names_it() {
+async fn a_follower_begins_with_a_whole_point_and_a_restore_of_a_later_point_goes_back_to_it() {
     let (_cluster, starling, client) = single_node().await;
     let target = Target::new(&starling, "backups");
     let auditor = Auditor::start().await;
@@ -56,10 +54,9 @@ async fn a_follower_begins_with_a_whole_point_and_a_restore_of_a_later_point_nam
     let whole = &points[..later].iter().rfind(|point| point["whole"] == true).unwrap()["closed"];
 
     let at = ["--at", text(&points[later]["closed"])];
-    let report = auditor.restore(&target, &at);
+    let report = auditor.restore(&target, &[&at[..], &["--allow-split"]].concat());
     assert_eq!((&report["whole"], &report["last_whole"]), (&json!(false), whole));
-    let warnings = auditor.starling.run(&target.restore_args(&at)).stderr;
-    assert!(warnings.contains("a part of a transaction") && warnings.contains("`--whole`"), "{warnings}");
+    assert_eq!(&auditor.audit(&target, &at).await["last_whole"], whole);
     assert_eq!(&auditor.audit(&target, &[&at[..], &["--whole"]].concat()).await["closed"], whole);
 }
 
@@ -73,8 +70,8 @@ async fn the_points_of_two_workers_are_whole_together() {
     let _transfers = Transfers::start(&cluster.patient_client().await).await;
 
     let single = clis[0].run(&target.backup_args("create", &["--partitions", "0-3"]));
-    assert!(single.code == Some(0) && single.stderr.contains("only with --follow"), "{}", single.stderr);
-    last_point(&target, 0, &["--partitions", "4-7"]);
+    assert!(single.code == Some(4) && single.stderr.contains("only with --follow"), "{}", single.stderr);
+    last_point(&target, 0, &["--partitions", "4-7", "--allow-split"]);
     assert!(target.refusal(&["--whole"]).contains("no whole restore point"));
 
     let _first = Follower::start(&target, &["--partitions", "0-3"]);
@@ -137,17 +134,6 @@ async fn backups_of_single_buckets_are_whole_only_by_themselves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_says_that_a_newer_bucket_can_keep_a_part_of_a_transaction() {
-    let (_cluster, starling, _) = single_node().await;
-    let target = Target::new(&starling, "backups");
-    run(&starling, "transact --add east 0 5");
-    target.create(&[]);
-    run(&starling, "transact --add east 0 -1 --add west 0 1");
-    let report = target.restore(&["--whole", "--replace"]);
-    assert!(report["notes"].to_string().contains("undone only in part"), "{report}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_without_transactions_needs_no_cut() {
     let (cluster, starling, _) = single_node().await;
     let target = Target::new(&starling, "backups");
@@ -158,14 +144,16 @@ async fn a_cluster_without_transactions_needs_no_cut() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_of_release_4_warns_unless_it_has_only_plain_buckets() {
+async fn a_restore_of_release_4_needs_a_flag_unless_it_has_only_plain_buckets() {
     let (_cluster, starling, _) = single_node().await;
-    for (fixture, warns) in [("backup-2", true), ("backup-1/plain", false)] {
+    for (fixture, needs_flag) in [("backup-2", true), ("backup-1/plain", false)] {
         let target = Target::new(&starling, &fixture.replace('/', "-"));
         copy_directory(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../fixtures").join(fixture), target.path.as_ref());
         let restored = starling.run(&target.restore_args(&[]));
-        assert_eq!(restored.stderr.contains("the backup has no earlier whole point"), warns, "{}", restored.stderr);
-        assert_eq!(starling.run(&target.restore_args(&["--whole"])).code, Some(warns.into()));
+        assert_eq!(restored.code, Some(needs_flag.into()), "{}", restored.stderr);
+        assert_eq!(restored.stderr.contains("`--allow-split`"), needs_flag, "{}", restored.stderr);
+        assert_eq!(starling.run(&target.restore_args(&["--whole"])).code, Some(needs_flag.into()));
+        assert_eq!(target.restore(&["--allow-split"])["whole"], !needs_flag);
     }
 }
 
@@ -179,7 +167,7 @@ async fn a_prune_keeps_the_last_whole_point() {
     run(&starling, "transact --add stock figs 1");
     // Only `--follow` would make the points of several workers whole.
     for partitions in ["0-31", "32-63"] {
-        assert_eq!(target.create(&["--partitions", partitions])["whole"], false);
+        assert_eq!(target.create(&["--partitions", partitions, "--allow-split"])["whole"], false);
     }
     eventually("the first generation is pruned", || async {
         target.generations(0, "prune", &["--keep", "1ms"]).pop().ok_or("it is needed".to_owned())

@@ -51,3 +51,20 @@ async fn a_removed_user_returns_with_its_password_and_role_only_if_the_restore_a
     .await;
     assert!(audit.contains("read the password hashes") && !audit.contains("$argon2"), "{audit}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_fails_at_its_end_if_the_cluster_refuses_a_role() {
+    let cluster = Cluster::start_secure(1).await;
+    let root = Starling::of(&cluster);
+    let target = root.home().join("backup").display().to_string();
+    root.json(0, &["role", "set", "carts", "read:carts"]);
+    root.json(0, &["backup", "create", &target]);
+    root.json(0, &["role", "remove", "carts"]);
+    let control = cluster.control(1).await.unwrap();
+    for number in 0..starling_core::access::MAX_ROLES {
+        let role = AccessCommand::SetRole { role: format!("role{number}").parse().unwrap(), grants: [].into() };
+        control.ask_access(call::change_access(role), WITHIN).await.unwrap();
+    }
+    let restored = root.run(&["restore", &target, "--users"]);
+    assert!(restored.code == Some(1) && restored.stderr.contains("but not role carts"), "{}", restored.stderr);
+}

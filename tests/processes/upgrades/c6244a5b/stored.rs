@@ -64,11 +64,12 @@ async fn a_backup_restores_with_its_indexes_and_its_table_and_its_cluster_contin
     let backup = starling.home().join("backup");
     copy_as_recent(&fixture("backup"), &backup);
     let target = backup.to_str().unwrap();
-    check_contents(&restore(target).await, &["ann/2", "ann/3", "ann/1"], 1).await;
+    // This release had transactions, but made no whole points.
+    check_contents(&restore(target, &["--allow-split"]).await, &["ann/2", "ann/3", "ann/1"], 1).await;
 
     starling.json(0, &["backup", "create", target]);
     assert_eq!(backup.read_dir().unwrap().count(), 1, "the backup stays in its generation");
-    check_contents(&restore(target).await, &["ann/2", "ann/3", "ann/1", "ann/4"], 2).await;
+    check_contents(&restore(target, &[]).await, &["ann/2", "ann/3", "ann/1", "ann/4"], 2).await;
 }
 
 fn fixture(name: &str) -> PathBuf {
@@ -83,11 +84,11 @@ async fn open() -> Cluster {
     Cluster::builder(2).secure().start_on_fixture("c6244a5b").await
 }
 
-async fn restore(target: &str) -> Cluster {
+async fn restore(target: &str, flags: &[&str]) -> Cluster {
     let cluster = Cluster::builder(1).partitions(8).start().await;
     let starling = Starling::of(&cluster);
     starling.json(0, &["backup", "verify", target]);
-    starling.json(0, &["restore", target]);
+    starling.json(0, &[&["restore", target], flags].concat());
     cluster
 }
 
