@@ -28,6 +28,7 @@ import { empty, notice } from "./widgets.js";
  */
 
 const PAGE_SIZE = 50;
+const INCOMPLETE = "Matches may be missing: some nodes are unreachable, or values exceed the limits of the index.";
 const BOUNDS = ["from", "through", "prefix"];
 /** The index `riak` has no fields. Its terms are the name and the value of a header `X-Riak-Index-*`. */
 const RIAK_FIELDS = ["header", "value"];
@@ -194,7 +195,7 @@ function matches() {
   const none = page.next || cursor ? "This page has no matches." : `No key matches.${hint}`;
   return [
     notes.map((note) => html("p.reading.muted", note)),
-    page.may_be_incomplete && notice("warn", "Some nodes are unreachable, so recent writes may be missing."),
+    page.may_be_incomplete && notice("warn", INCOMPLETE),
     page.rows.length > 0 ? rowTable("Matches", page.rows, { ...currentRoute(), ...bucket }) : empty(none),
     page.next && more,
   ];

@@ -13,7 +13,7 @@ use starling_core::range::Span;
 use starling_core::ring::Epoch;
 use starling_core::token::Partition;
 
-use crate::data::ListingOptions;
+use crate::data::{ListingOptions, WithOptions};
 use crate::range::{RangeContents, RangePage};
 
 pub const NO_SUCH_INDEX: &str = "no_such_index";
@@ -154,6 +154,15 @@ pub enum NodeEntries {
     /// caller's.
     Unknown(BucketIndexes),
 }
+
+starling_core::options! {
+    pub struct NodeEntriesOptions {
+        /// The node's first [markers](starling_core::index::UnindexedEntries), whatever the span. An older node has none.
+        optional 1 => pub unindexed: EntryPage,
+    }
+}
+
+pub type MarkedEntries = WithOptions<NodeEntries, NodeEntriesOptions>;
 
 /// Asks a node for the next buckets of its catalog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

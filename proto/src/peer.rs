@@ -39,7 +39,9 @@ use crate::cut::{AcceptReplyOptions, CutStatus};
 use crate::data::{PutReply, PutRequest, RequestError, WithOptions};
 use crate::feed::{LogEnd, LogEndReply, ReadLog, ReadLogs};
 use crate::hello::Class;
-use crate::index::{BuildProgress, NodeEntries, ReadCatalog, ReadIndex, ReadRetained, RetainedPage};
+use crate::index::{
+    BuildProgress, NodeEntries, NodeEntriesOptions, ReadCatalog, ReadIndex, ReadRetained, RetainedPage,
+};
 use crate::network::ByteStream;
 use crate::range::{ReadRange, ReadRangeOptions, ReplicaPageOptions};
 use crate::region::Inspect;
@@ -123,7 +125,7 @@ pub trait PeerService {
         request: WithOptions<ReadRange, ReadRangeOptions>,
     ) -> Reply<ReplicaPage, PeerError, ReplicaPageOptions>;
     /// A step of a query.
-    async fn read_index(request: WithOptions<ReadIndex>) -> Reply<NodeEntries>;
+    async fn read_index(request: WithOptions<ReadIndex>) -> Reply<NodeEntries, PeerError, NodeEntriesOptions>;
     /// Stores the chosen indexes of a bucket, and returns how far the node has built them.
     async fn learn_indexes(
         request: WithOptions<(BucketName, BucketIndexes)>,

@@ -293,7 +293,7 @@ fn the_state_of_the_node() {
     store.adopt(layout_of(1, 1)).unwrap();
     store.judge_run(&Run { directory: DirectoryId(0x102), counter: 3, nonce: 4 }).unwrap();
     assert_eq!(meta(&*engine, b"identity"), "020165");
-    assert_eq!(meta(&*engine, b"terms"), "010201", "the format, the version of the terms, and the run");
+    assert_eq!(meta(&*engine, b"terms"), "010301", "the format, the version of the terms, and the run");
     assert_eq!(meta(&*engine, b"peer-run/\0\0\0\0\0\0\x01\x02"), "01fb02010304");
     store.judge_run(&Run { directory: DirectoryId(0x102), counter: 3, nonce: 5 }).unwrap();
     assert_eq!(meta(&*engine, b"forked/\0\0\0\0\0\0\x01\x02"), "01fb0201");

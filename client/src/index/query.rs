@@ -103,7 +103,7 @@ impl Query {
         self
     }
 
-    /// Finds the values that the index leaves out, because they are not JSON, lack a field, or exceed a limit.
+    /// Finds the values that have no entry in the index, because they are not JSON, lack a field, or exceed a limit.
     pub fn left_out(mut self) -> Query {
         self.range.left_out = true;
         self
@@ -141,7 +141,8 @@ impl Query {
         }
     }
 
-    /// See [`Keys::allow_incomplete`](crate::Keys::allow_incomplete).
+    /// See [`Keys::allow_incomplete`](crate::Keys::allow_incomplete). The query then also skips the values that exceed the
+    /// limits of the index, if it cannot check them.
     pub fn allow_incomplete(mut self) -> Query {
         self.options.allow_incomplete = true;
         self

@@ -13,11 +13,17 @@
 //!    would not be enough, because a newer replica has no entry with which to contradict an older replica. Before a
 //!    plain key is rejected, it is also read from the nodes that have sent its entry (R55).
 //!
+//! A value whose terms exceed the limits has only a marker, and each step checks the marked keys too
+//! ([`UnindexedEntries`]). A query in another form than the indexed terms is refused ([`TermDoubt`]).
+//!
 //! `docs/internals/indexes.md` gives the reasons.
 
 mod attributes;
 mod catalog;
+mod combinations;
+mod compression;
 mod cursor;
+mod doubt;
 mod entries;
 mod field;
 mod lenient;
@@ -27,6 +33,7 @@ mod scalar;
 mod source;
 mod term;
 mod times;
+mod unindexed;
 
 pub use self::attributes::{Attribute, Attributes, ScalarKind};
 pub use self::catalog::{
@@ -34,6 +41,7 @@ pub use self::catalog::{
     MAX_NAME_BYTES,
 };
 pub use self::cursor::CursorCodec;
+pub use self::doubt::{Probe, TermDoubt, TermMistake};
 pub use self::entries::{EntryChanges, EntryPage, Release, terms_of_older_copy};
 pub use self::field::{Field, MAX_FIELD_BYTES};
 pub use self::number::Number;
@@ -41,7 +49,7 @@ pub use self::query::{InvalidQuery, TermRange};
 pub use self::scalar::{InvalidScalar, Scalar};
 pub use self::source::{MAX_ENTRY_BYTES, MAX_FIELDS, MAX_TERMS, Source, TERMS_VERSION};
 pub use self::term::{MAX_TERM_BYTES, Term};
-pub use self::times::TimeDoubt;
+pub use self::unindexed::{MAX_UNINDEXED, Unchecked, UnindexedEntries, Unreadable};
 use crate::name::BucketType;
 
 /// Why an index cannot be created.

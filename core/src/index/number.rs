@@ -19,6 +19,11 @@ pub struct Number {
 impl Number {
     pub(super) const ZERO: Number = Number { sign: Ordering::Equal, exponent: 0, digits: String::new() };
 
+    /// Only numbers that no program writes are lower.
+    pub(super) fn below_most() -> Number {
+        Number { sign: Ordering::Less, exponent: i16::MAX, digits: "9".to_owned() }
+    }
+
     /// `json` is a valid JSON number. None if its exponent is out of range.
     pub(super) fn parse(json: &str) -> Option<Number> {
         let (sign, magnitude) = json.strip_prefix('-').map_or((Ordering::Greater, json), |rest| (Ordering::Less, rest));

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::term::{encode, tags_of, text_prefix};
+use super::term::{MAX_CUT_BYTES, encode, tags_of, text_prefix};
 use super::{MAX_TERM_BYTES, Scalar, Source, Term};
 use crate::name::{BucketName, MAX_KEY_BYTES, ObjectKey};
 use crate::range::{Direction, Doubt, GroupRange, Mistake, Span, after_prefix};
@@ -110,7 +110,12 @@ impl TermRange {
         Some(Doubt { mistake: Mistake::UnencodedGroupTerm, ..doubt })
     }
 
-    fn bounds(&self) -> Vec<Scalar> {
+    /// The range of one value of the next field.
+    pub(super) fn only(text: String) -> TermRange {
+        TermRange { from: Some(text.as_str().into()), to: Bound::Included(text.into()), ..TermRange::default() }
+    }
+
+    pub(super) fn bounds(&self) -> Vec<Scalar> {
         self.from.iter().chain(self.upper_bound()).cloned().chain(self.prefix.clone().map(Scalar::Text)).collect()
     }
 
@@ -142,8 +147,9 @@ impl TermRange {
     }
 
     fn is_entry(&self, cursor: &Bytes, fields: usize) -> bool {
-        cursor.len() <= MAX_TERM_BYTES + MAX_KEY_BYTES
-            && Term::split_entry(cursor).is_some_and(|(term, _)| self.left_out || term.scalars().len() == fields)
+        let fits =
+            |term: Term| self.left_out || term.is_long() || term == Term::UNINDEXED || term.scalars().len() == fields;
+        cursor.len() <= MAX_CUT_BYTES + MAX_KEY_BYTES && Term::split_entry(cursor).is_some_and(|(term, _)| fits(term))
     }
 }
 

@@ -6,22 +6,37 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::combinations::Combinations;
 use super::term::encode;
-use super::{Attributes, Field, InvalidIndex, MAX_TERM_BYTES, Scalar, Term, lenient};
+use super::{Attributes, Field, InvalidIndex, Scalar, Term, Unreadable, compression, lenient};
 use crate::fault::{self, Fault};
-use crate::metadata::{INDEX_PREFIX, Metadata};
+use crate::metadata::INDEX_PREFIX;
 use crate::name::{BucketName, ObjectKey};
 use crate::object::{Object, Sibling, Value};
 use crate::range::group_of;
 use crate::strict::Register;
 
-/// A node renews the entries that it has stored under another version. Release c6244a5b has version 1.
-pub const TERMS_VERSION: u32 = 2;
+/// A node renews the entries that it has stored under another version. Release 0.1.5 has version 2.
+pub const TERMS_VERSION: u32 = 3;
 pub const MAX_FIELDS: usize = 8;
-/// A JSON value with more terms is left out.
+/// A JSON value with more terms is [unindexed](Term::UNINDEXED).
 pub const MAX_TERMS: usize = 1000;
-/// A value whose entries have more bytes together is left out. Each entry repeats the key.
+/// A value whose entries have more bytes together is unindexed. Each entry repeats the key.
 pub const MAX_ENTRY_BYTES: usize = 128 << 10;
+
+/// How much of a value is read.
+#[derive(Clone, Copy)]
+struct Limits {
+    /// After decompression.
+    bytes: usize,
+    /// The different values of one field.
+    scalars: usize,
+}
+
+/// A storage writer has other writes waiting, so it reads less than a query.
+const OF_WRITES: Limits = Limits { bytes: 1 << 20, scalars: MAX_TERMS };
+const OF_QUERIES: Limits = Limits { bytes: 16 << 20, scalars: 100_000 };
+const UNINDEXED: [Term; 2] = [Term::LEFT_OUT, Term::UNINDEXED];
 
 /// Where the terms of an index come from.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -62,31 +77,61 @@ impl Source {
         values.flat_map(|sibling| self.terms_of_value(key, &sibling.value)).collect()
     }
 
-    /// Whether one of the siblings that a reader sees has the term (R41).
+    /// Whether one of the siblings that a reader sees has the term (R41), even if that sibling is unindexed. The marker
+    /// of such a sibling is no match.
     #[doc(hidden)]
     pub fn matches(&self, key: &ObjectKey, visible: &[&Sibling], term: &Term) -> bool {
-        let has_term = |sibling: &&Sibling| self.terms_of_value(key, &sibling.value).contains(term);
-        visible.iter().any(|sibling| has_term(sibling) || fault::is_on(Fault::UncheckedCandidate))
+        let has_term = |value: &Value| match self {
+            Source::Fields(_) | Source::Riak if *term != Term::LEFT_OUT => self.find(key, value, term).is_some(),
+            Source::Fields(_) | Source::Riak | Source::Attributes(_) => self.terms_of_value(key, value).contains(term),
+        };
+        visible.iter().any(|sibling| has_term(&sibling.value) || fault::is_on(Fault::UncheckedCandidate))
     }
 
+    /// The term of a match, of which `term` may be only the [start](Term::cut).
+    #[doc(hidden)]
+    pub fn whole_term(&self, key: &ObjectKey, visible: &[&Sibling], term: Term) -> Term {
+        let mut siblings = visible.iter().filter(|_| term.is_long());
+        let whole = siblings.find_map(|sibling| self.find(key, &sibling.value, &term));
+        whole.unwrap_or(term)
+    }
+
+    /// The terms of the value's entries.
     #[doc(hidden)]
     pub fn terms_of_value(&self, key: &ObjectKey, value: &Value) -> Vec<Term> {
         let Some(bytes) = value.bytes() else { return Vec::new() };
         let terms = match self {
-            Source::Fields(fields) => str::from_utf8(bytes).ok().and_then(|json| {
-                json_terms(fields, key, json).or_else(|| json_terms(fields, key, &lenient::repaired(json)?))
-            }),
-            Source::Riak => Some(value.metadata().map(riak_terms).unwrap_or_default()),
+            Source::Fields(fields) => match read_fields(fields, key, value, OF_WRITES) {
+                Ok(Some(all)) => all.terms(MAX_TERMS),
+                Ok(None) => Some(vec![Term::LEFT_OUT]),
+                Err(Unreadable) => None,
+            },
+            Source::Riak => Some(riak_tuples(value).into_iter().flat_map(riak_terms).collect()),
             Source::Attributes(attributes) => Some(Vec::from_iter(attributes.term_of(key.key(), bytes))),
         };
-        terms.filter(|terms| entry_bytes(key, terms) <= MAX_ENTRY_BYTES).unwrap_or_else(|| vec![Term::LEFT_OUT])
+        terms.filter(|terms| entry_bytes(key, terms) <= MAX_ENTRY_BYTES).unwrap_or_else(|| UNINDEXED.to_vec())
+    }
+
+    /// The terms of a value that may be unindexed. An item of a table never is.
+    pub(super) fn all_terms(&self, key: &ObjectKey, value: &Value) -> Result<Vec<Combinations>, Unreadable> {
+        Ok(match self {
+            Source::Fields(fields) => Vec::from_iter(read_fields(fields, key, value, OF_QUERIES)?),
+            Source::Riak => riak_tuples(value).iter().flatten().map(|tuple| Combinations::of_tuple(tuple)).collect(),
+            Source::Attributes(_) => Vec::new(),
+        })
+    }
+
+    fn find(&self, key: &ObjectKey, value: &Value, term: &Term) -> Option<Term> {
+        self.all_terms(key, value).ok()?.iter().find_map(|terms| terms.find(term))
     }
 
     /// Estimates the bytes that the value's entries add to a batch. JSON without arrays has one entry, so it is not
     /// parsed.
     pub(super) fn weight_of(&self, key: &ObjectKey, value: &Value) -> usize {
         let may_have_many = match self {
-            Source::Fields(_) => value.bytes().is_some_and(|bytes| bytes.contains(&b'[')),
+            Source::Fields(_) => {
+                value.bytes().is_some_and(|bytes| bytes.contains(&b'[')) || compression::encoding_of(value).is_some()
+            }
             Source::Riak => true,
             Source::Attributes(_) => false,
         };
@@ -129,39 +174,57 @@ impl fmt::Display for Source {
     }
 }
 
-/// None if the value is not JSON, lacks a field, or exceeds a limit.
-fn json_terms(fields: &[Field], key: &ObjectKey, json: &str) -> Option<Vec<Term>> {
-    let mut starts = vec![Vec::new()];
-    for field in fields {
-        let mut scalars = BTreeSet::new();
-        let mut add = |scalar: Scalar| scalars.extend((scalars.len() <= MAX_TERMS).then(|| encode(&scalar)));
-        if field.is_group() {
-            add(str::from_utf8(group_of(key.bucket(), key.key()).unwrap_or(key.key())).ok()?.into());
-        } else {
-            field.find_in(json, add);
-        }
-        let longest = starts.iter().map(Vec::len).max()? + scalars.iter().map(Vec::len).max()?;
-        if longest >= MAX_TERM_BYTES || starts.len() * scalars.len() > MAX_TERMS {
-            return None;
-        }
-        starts = starts.iter().flat_map(|start| scalars.iter().map(|next| [&start[..], next].concat())).collect();
+/// None if the value is not JSON, or lacks a field.
+fn read_fields(
+    fields: &[Field],
+    key: &ObjectKey,
+    value: &Value,
+    limits: Limits,
+) -> Result<Option<Combinations>, Unreadable> {
+    let Some(json) = compression::text_of(value, limits.bytes)? else { return Ok(None) };
+    let read = |json: &str| -> Option<Vec<_>> {
+        fields.iter().map(|field| scalars_of(field, key, json, limits.scalars)).collect()
+    };
+    match read(&json).or_else(|| read(&lenient::repaired(&json)?)) {
+        Some(all) if all.iter().any(|scalars| scalars.len() > limits.scalars) => Err(Unreadable),
+        all => Ok(all.map(Combinations)),
     }
-    Some(starts.into_iter().map(Term::ending).collect())
+}
+
+/// The encoded values of a field, up to one more than `most`. None if it has no value.
+fn scalars_of(field: &Field, key: &ObjectKey, json: &str, most: usize) -> Option<BTreeSet<Vec<u8>>> {
+    let mut scalars = BTreeSet::new();
+    let mut add = |scalar: Scalar| scalars.extend((scalars.len() <= most).then(|| encode(&scalar)));
+    if field.is_group() {
+        add(str::from_utf8(group_of(key.bucket(), key.key()).unwrap_or(key.key())).ok()?.into());
+    } else {
+        field.find_in(json, add);
+    }
+    (!scalars.is_empty()).then_some(scalars)
 }
 
 fn entry_bytes(key: &ObjectKey, terms: &[Term]) -> usize {
     terms.iter().map(|term| term.as_bytes().len() + key.key().len()).sum()
 }
 
-/// The size of metadata already limits the number of terms.
-fn riak_terms(metadata: &Metadata) -> Vec<Term> {
-    let term = |name: &str, text: &str| {
+/// The name and the value of each term, or none for a malformed integer. The size of metadata limits their number.
+fn riak_tuples(value: &Value) -> Vec<Option<[Scalar; 2]>> {
+    let tuple = |name: &str, text: &str| {
         let scalar = if name.ends_with("_int") { text.parse::<i128>().ok()?.into() } else { Scalar::from(text) };
-        Some(Term::of(&[name.into(), scalar])).filter(|term| term.as_bytes().len() <= MAX_TERM_BYTES)
+        Some([Scalar::from(name), scalar])
     };
+    let Some(metadata) = value.metadata() else { return Vec::new() };
     let fields = metadata.fields().filter_map(|(name, list)| Some((name.strip_prefix(INDEX_PREFIX)?, list)));
     // As in Riak, a comma without a space belongs to the text, as in `47.37,8.54`. No integer contains a comma.
     let separator = |name: &str| if name.ends_with("_int") { "," } else { ", " };
     let values = fields.flat_map(|(name, list)| list.split(separator(name)).map(move |text| (name, text.trim())));
-    values.map(|(name, text)| term(name, text).unwrap_or(Term::LEFT_OUT)).collect()
+    values.map(|(name, text)| tuple(name, text)).collect()
+}
+
+fn riak_terms(tuple: Option<[Scalar; 2]>) -> Vec<Term> {
+    match tuple.map(|tuple| Term::of(&tuple)) {
+        Some(term) if term.is_long() => UNINDEXED.to_vec(),
+        Some(term) => vec![term],
+        None => vec![Term::LEFT_OUT],
+    }
 }

@@ -22,6 +22,8 @@ use super::{Number, Scalar};
 
 /// The most bytes of an encoded term.
 pub const MAX_TERM_BYTES: usize = 4096;
+/// The most bytes of a [cut](Term::cut) term. A zero in a text takes two bytes.
+pub(super) const MAX_CUT_BYTES: usize = 2 * MAX_TERM_BYTES + 16;
 
 const END: u8 = 0;
 const NULL: u8 = 0x10;
@@ -44,6 +46,9 @@ pub struct Term(Bytes);
 impl Term {
     /// The empty tuple marks the values that an index leaves out, so that they can be counted and listed.
     pub const LEFT_OUT: Term = Term(Bytes::from_static(&[END]));
+    /// Marks the left-out values that may have the fields, so that queries can check them. No index has nine fields.
+    /// Earlier releases can decode this term, and treat its entries as stale.
+    pub const UNINDEXED: Term = Term(Bytes::from_static(&[NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, END]));
 
     pub fn of(scalars: &[Scalar]) -> Term {
         Term::ending(scalars.iter().flat_map(encode).collect())
@@ -72,6 +77,21 @@ impl Term {
         &self.0
     }
 
+    /// Whether the term is too long for an index.
+    pub fn is_long(&self) -> bool {
+        self.0.len() > MAX_TERM_BYTES
+    }
+
+    /// The start of a long term, which stands for the term in candidates and cursors. It is still long, so it compares with
+    /// all bounds and indexed terms as the whole term does.
+    #[must_use]
+    pub fn cut(self) -> Term {
+        if !self.is_long() {
+            return self;
+        }
+        Term::ending(self.scalars().iter().fold(Vec::new(), |start, scalar| append(&start, &encode(scalar))))
+    }
+
     pub(super) fn ending(mut encoded_scalars: Vec<u8>) -> Term {
         encoded_scalars.push(END);
         Term(encoded_scalars.into())
@@ -86,6 +106,24 @@ pub(super) fn encode(scalar: &Scalar) -> Vec<u8> {
         Scalar::Number(number) => encode_number(number),
         Scalar::Text(text) => [&text_prefix(text), END_OF_TEXT.as_slice()].concat(),
     }
+}
+
+/// Appends an encoded scalar to the start of a [cut](Term::cut) term.
+pub(super) fn append(start: &[u8], scalar: &[u8]) -> Vec<u8> {
+    let room = MAX_TERM_BYTES.saturating_sub(start.len());
+    if room == 0 {
+        return start.to_vec();
+    }
+    if scalar.len() <= room {
+        return [start, scalar].concat();
+    }
+    let mut shorter = decode(&mut { scalar }).expect("the scalar was encoded here");
+    match &mut shorter {
+        Scalar::Text(text) => text.truncate(text.ceil_char_boundary(room)),
+        Scalar::Number(number) => number.digits.truncate(room),
+        Scalar::Null | Scalar::Bool(_) => {}
+    }
+    [start, &encode(&shorter)].concat()
 }
 
 /// The common start of all texts that begin with `prefix`.

@@ -1,105 +1,139 @@
-//! Recognises a time in a query that has another form than the indexed times. Times are text, so `10:00:00Z` sorts after
-//! `10:00:00.000000Z`, which is the form that a typed import writes.
+//! [Doubts](super::TermDoubt) about the times in a query. Times are text, so `10:00:00Z` sorts after `10:00:00.000000Z`,
+//! and a date sorts before all times of its day.
 
 use std::ops::Bound;
 
-use super::{Scalar, TermRange};
-use crate::key_parts::time::{Reading, is_time, read_time};
+use super::doubt::{Condition, Question, Role};
+use super::{Scalar, TermDoubt, TermMistake, TermRange};
+use crate::key_parts::time::is_start_of_time;
 
-/// The query is refused if the first term of `evidence` [shows](TimeDoubt::is_shown_by) the mistake.
+/// The finest time of day. Each zero stands for a digit.
+const MIDNIGHT: &str = "00:00:00.000000000";
+const DATE_BYTES: usize = 10;
+/// The lengths of a year, a month and a day.
+const PERIODS: [usize; 3] = [4, 7, DATE_BYTES];
+const UTC: [&str; 4] = ["Z", "+00", "+0000", "+00:00"];
+
+/// What the first term of a probe has to show.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TimeDoubt {
-    pub evidence: TermRange,
-    field: usize,
+pub(super) enum TimeQuestion {
+    /// Is the term a time within the query's period?
+    IsTime,
+    /// In which form are the indexed times, compared with this condition?
+    WhichForm(Condition),
+    /// The probe covers the terms that the query would misplace. Does the term have the form of this example?
+    HasForm(String),
 }
 
-impl TimeDoubt {
-    pub fn is_shown_by(&self, term: &[Scalar]) -> bool {
-        matches!(term.get(self.field), Some(Scalar::Text(text)) if is_time(text))
-    }
+/// ISO 8601, or the same with a space. A date has only its first part.
+struct Time<'a> {
+    date: &'a str,
+    separator: &'a str,
+    clock: &'a str,
+    zone: &'a str,
 }
 
-impl TermRange {
-    /// `first` is the first term that the query has found. If that term has a time in another form than a typed import
-    /// writes, there are no doubts.
-    pub fn time_doubts(&self, first: Option<&[Scalar]>) -> Vec<TimeDoubt> {
-        let field = self.equal.len();
-        let of_equal = (0..field).filter_map(|at| self.terms_with_meant_time(at).map(|evidence| (evidence, at)));
-        let bounds = [self.from.as_ref().map_or(Bound::Unbounded, Bound::Excluded), self.to.as_ref()];
-        let of_bounds = bounds.into_iter().filter_map(|bound| Some((self.misplaced_terms(bound)?, field)));
-        let all = of_equal.chain(of_bounds).map(|(evidence, field)| TimeDoubt { evidence, field });
-        all.filter(|doubt| first.is_none_or(|first| doubt.is_shown_by(first))).collect()
+/// `first` is the first term that the query has found, in the field of its bounds.
+pub(super) fn doubt(condition: &Condition, first: Option<&Scalar>) -> Option<TermDoubt> {
+    let written = text_of(&condition.value)?;
+    let prefix = |prefix: &str| TermRange { prefix: Some(prefix.to_owned()), ..TermRange::default() };
+    if PERIODS.contains(&written.len()) && is_start_of_time(written) {
+        let is_as_coarse = first.and_then(text_of).is_some_and(|first| first.len() == written.len());
+        let finer = TermRange { from: Some(next_after(written).into()), ..prefix(written) };
+        return (matches!(condition.role, Role::Equal | Role::After) && !is_as_coarse)
+            .then(|| condition.probe(finer, Question::Time(TimeQuestion::IsTime)));
     }
-
-    fn terms_with_meant_time(&self, field: usize) -> Option<TermRange> {
-        let Scalar::Text(written) = &self.equal[field] else { return None };
-        let Reading::InUtc(meant) = read_time(written).filter(|_| !is_time(written))? else { return None };
-        Some(TermRange { equal: [&self.equal[..field], &[meant.into()]].concat(), ..TermRange::default() })
-    }
-
-    /// The terms that may be on the wrong side of a bound. An inclusive lower bound splits the terms as an exclusive upper
-    /// bound does.
-    fn misplaced_terms(&self, bound: Bound<&Scalar>) -> Option<TermRange> {
-        let (Bound::Included(Scalar::Text(written)) | Bound::Excluded(Scalar::Text(written))) = bound else {
-            return None;
-        };
-        let terms = TermRange { equal: self.equal.clone(), ..TermRange::default() };
-        let Reading::InUtc(meant) = read_time(written)? else {
-            return Some(TermRange { prefix: Some(written[..2].to_owned()), ..terms });
-        };
-        let split = |text: &str| format!("{text}{}", if matches!(bound, Bound::Included(_)) { "\0" } else { "" });
-        let mut splits = [split(written), split(&meant)];
-        splits.sort();
-        let [from, to] = splits;
-        let is_same_split = from == to || (matches!(bound, Bound::Excluded(_)) && meant.starts_with(written));
-        (!is_same_split).then(|| TermRange { from: Some(from.into()), to: Bound::Excluded(to.into()), ..terms })
+    let time = Time::read(written)?;
+    // Another form misplaces only the times of the same day. An offset can change the day.
+    let nearby = prefix(if time.has_offset() { &time.date[..2] } else { time.date });
+    let question = TimeQuestion::WhichForm(condition.clone());
+    match first {
+        Some(first) => question.judge(first),
+        None => Some(condition.probe(nearby, Question::Time(question))),
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+pub(super) fn is_time(text: &str) -> bool {
+    Time::read(text).is_some()
+}
 
-    const MIDNIGHT: &str = "2026-11-30T00:00:00.000000Z";
-
-    /// Judges a query as a node does, on an index whose only term is `stored`.
-    fn is_refused(stored: &str, query: &TermRange) -> bool {
-        let term = [Scalar::from(stored)];
-        let finds = |range: &TermRange| {
-            let text = |scalar: &Scalar| if let Scalar::Text(text) = scalar { text.clone() } else { String::new() };
-            let from = range.from.as_ref().map_or(Bound::Unbounded, |from| Bound::Included(text(from)));
-            range.equal.iter().all(|value| *value == term[0])
-                && std::ops::RangeBounds::contains(&(from, range.to.as_ref().map(text)), &stored.to_owned())
-        };
-        let doubts = query.time_doubts(finds(query).then_some(&term));
-        doubts.iter().any(|doubt| finds(&doubt.evidence) && doubt.is_shown_by(&term))
-    }
-
-    #[test]
-    fn a_time_in_another_form_is_refused_only_if_it_finds_other_terms() {
-        let equal = |time: &str| TermRange { equal: vec![time.into()], ..TermRange::default() };
-        let from = |time: &str| TermRange { from: Some(time.into()), ..TermRange::default() };
-        let to = |time: &str| TermRange { to: Bound::Excluded(time.into()), ..TermRange::default() };
-        let through = |time: &str| TermRange { to: Bound::Included(time.into()), ..TermRange::default() };
-        for query in [
-            equal("2026-11-30T00:00:00+00:00"),
-            from("2026-11-30T00:00:00Z"),
-            from("2026-11-30T00:00:00.000Z"),
-            to("2026-11-30T00:00:00Z"),
-            through("2026-11-30T00:00:00"),
-            from("2026-11-30T01:00:00+02:00"),
-        ] {
-            assert!(is_refused(MIDNIGHT, &query), "{query:?}");
-            assert!(!is_refused("2026-11-30T00:00:00Z", &query), "{query:?}");
-        }
-        for query in [
-            equal(MIDNIGHT),
-            from("2026-11-30"),
-            from("2026-11-30T00:00"),
-            from("2026-11-29T00:00:00Z"),
-            through("2026-11-30T00:00:00Z"),
-        ] {
-            assert!(!is_refused(MIDNIGHT, &query), "{query:?}");
+impl TimeQuestion {
+    pub fn judge(self, term: &Scalar) -> Option<TermDoubt> {
+        let stored = Time::read(text_of(term)?)?;
+        match self {
+            TimeQuestion::IsTime => Some(TermDoubt::Proven(TermMistake::WholePeriod)),
+            TimeQuestion::WhichForm(condition) => compare(&condition, &stored),
+            TimeQuestion::HasForm(form) => {
+                (stored.form() == form).then_some(TermDoubt::Proven(TermMistake::TimeForm(form)))
+            }
         }
     }
+}
+
+/// Times with offsets have no order as text, so no form of a query would be right for them.
+fn compare(condition: &Condition, stored: &Time<'_>) -> Option<TermDoubt> {
+    let written = text_of(&condition.value)?;
+    let time = Time::read(written)?;
+    let form = stored.form();
+    if stored.has_offset() || time.form() == form {
+        return None;
+    }
+    if time.has_offset() {
+        return UTC.contains(&stored.zone).then_some(TermDoubt::Proven(TermMistake::TimeForm(form)));
+    }
+    let (meant, is_exact) = time.in_form_of(stored);
+    let misplaced = match condition.role {
+        Role::Equal if is_exact => TermRange::only(meant),
+        Role::Equal => return None,
+        Role::Prefix => {
+            TermRange { prefix: Some([time.date, stored.separator, time.clock].concat()), ..TermRange::default() }
+        }
+        Role::Before if is_exact && meant.starts_with(written) => return None,
+        Role::Before if is_exact => between(written.to_owned(), meant),
+        Role::Before => between(written.to_owned(), next_after(&meant)),
+        Role::After => between(next_after(written), next_after(&meant)),
+    };
+    Some(condition.probe(misplaced, Question::Time(TimeQuestion::HasForm(form))))
+}
+
+impl<'a> Time<'a> {
+    fn read(text: &'a str) -> Option<Time<'a>> {
+        let (date, rest) = text.split_at_checked(DATE_BYTES).filter(|(date, _)| is_start_of_time(date))?;
+        let (separator, rest) = rest.split_at_checked(rest.len().min(1))?;
+        let (clock, zone) = rest.split_at(rest.find(['Z', '+', '-']).unwrap_or(rest.len()));
+        let fits = |(byte, form): (u8, u8)| byte == form || (form == b'0' && byte.is_ascii_digit());
+        let is_clock = clock.len() <= MIDNIGHT.len() && clock.bytes().zip(MIDNIGHT.bytes()).all(fits);
+        let is_zone = zone == "Z" || zone.bytes().all(|byte| b"+-:0123456789".contains(&byte));
+        (matches!(separator, "" | "T" | " ") && is_clock && is_zone).then_some(Time { date, separator, clock, zone })
+    }
+
+    /// A time without a zone is taken as UTC.
+    fn has_offset(&self) -> bool {
+        !self.zone.is_empty() && !UTC.contains(&self.zone)
+    }
+
+    /// Rounds down. Also returns whether the result is the same instant.
+    fn in_form_of(&self, other: &Time<'_>) -> (String, bool) {
+        let clock = [self.clock, &MIDNIGHT[self.clock.len()..]].concat();
+        let (kept, lost) = clock.split_at(other.clock.len());
+        ([self.date, other.separator, kept, other.zone].concat(), MIDNIGHT.ends_with(lost))
+    }
+
+    /// A fixed time in the form of this time.
+    fn form(&self) -> String {
+        Time { date: "2026-03-10", separator: "T", clock: "10", zone: "" }.in_form_of(self).0
+    }
+}
+
+fn text_of(scalar: &Scalar) -> Option<&str> {
+    if let Scalar::Text(text) = scalar { Some(text) } else { None }
+}
+
+fn next_after(text: &str) -> String {
+    format!("{text}\0")
+}
+
+fn between(one: String, other: String) -> TermRange {
+    let (from, to) = if one < other { (one, other) } else { (other, one) };
+    TermRange { from: Some(from.into()), to: Bound::Excluded(to.into()), ..TermRange::default() }
 }

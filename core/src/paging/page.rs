@@ -29,6 +29,12 @@ impl PageState {
         self.may_be_incomplete
     }
 
+    /// Marks the page as incomplete, if the request allows that. Returns whether it does.
+    pub fn accept_incomplete(&mut self) -> bool {
+        self.may_be_incomplete |= self.allows_incomplete;
+        self.allows_incomplete
+    }
+
     /// Later steps treat this node as failed. Call this if a node has named a key, and then cannot send it.
     pub fn exclude(&mut self, node: NodeId, failure: Failure) {
         self.excluded.insert(node, failure);

@@ -3,8 +3,10 @@
 
 mod attributes;
 mod catalog;
+mod doubts;
 mod queries;
 mod terms;
+mod unindexed;
 
 use starling_core::index::{Scalar, Source};
 use starling_core::name::{BucketName, BucketType, ObjectKey};

@@ -10,6 +10,8 @@ use crate::support::cases;
 
 /// A value that is left out has one empty term.
 const LEFT_OUT: [&str; 1] = [""];
+/// A value that exceeds a limit also has the marker.
+const UNINDEXED: [&str; 2] = ["", "null null null null null null null null null"];
 
 fn texts(source: &Source, value: &Value) -> Vec<String> {
     let text = |term: &Term| term.scalars().iter().map(Scalar::to_string).collect::<Vec<_>>().join(" ");
@@ -75,11 +77,12 @@ fn a_value_is_left_out_if_it_is_no_json_object_lacks_a_field_or_exceeds_a_limit(
     }
     let json =
         |text: usize, count: usize| format!(r#"{{"a":"{}","b":{:?}}}"#, "x".repeat(text), Vec::from_iter(0..count));
-    assert_ne!(terms(&["a"], &json(MAX_TERM_BYTES - 4, 0)), LEFT_OUT);
-    assert_eq!(terms(&["a"], &json(MAX_TERM_BYTES - 3, 0)), LEFT_OUT);
+    assert_eq!(terms(&["a"], &json(MAX_TERM_BYTES - 4, 0))[0].len(), MAX_TERM_BYTES - 2);
+    assert_eq!(terms(&["a"], &json(MAX_TERM_BYTES - 3, 0)), UNINDEXED);
     assert_eq!(terms(&["a", "b"], &json(1, MAX_TERMS)).len(), MAX_TERMS);
-    for json in [json(1, 0), json(1, MAX_TERMS + 1), json(200, MAX_TERMS)] {
-        assert_eq!(terms(&["a", "b"], &json), LEFT_OUT);
+    assert_eq!(terms(&["a", "b"], &json(MAX_TERM_BYTES, 0)), LEFT_OUT);
+    for json in [json(1, MAX_TERMS + 1), json(200, MAX_TERMS)] {
+        assert_eq!(terms(&["a", "b"], &json), UNINDEXED);
     }
     let deep = format!(r#"{{"a":1,"b":{}{}}}"#, "[".repeat(100_000), "]".repeat(100_000));
     assert_eq!((terms(&["a"], &deep), terms(&["b.c"], &deep)), (vec!["1".into()], vec![String::new()]));

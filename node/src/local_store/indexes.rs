@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use starling_core::index::{BucketIndexes, Catalog, IndexId, Source, Term};
+use starling_core::index::{BucketIndexes, Catalog, EntryPage, IndexId, MAX_UNINDEXED, Source, Term, UnindexedEntries};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::pacing::Urgency;
+use starling_core::range::Direction;
 use starling_core::report::Refusal;
 use starling_core::strict::Ballot;
 use starling_core::token::PartitionCount;
-use starling_proto::index::{NodeEntries, ReadIndex, ReadRetained, RetainedPage};
+use starling_proto::index::{MarkedEntries, NodeEntries, NodeEntriesOptions, ReadIndex, ReadRetained, RetainedPage};
 use starling_storage::store::Retained;
 use starling_storage::{IndexWork, Store, StoreError};
 
@@ -19,11 +20,16 @@ use super::listing::may_lack_keys;
 /// A page of retained entries ends once it has looked at this many entries, of any partition.
 const RETAINED_PER_PAGE: usize = 1024;
 
+pub(super) struct OwnEntries {
+    page: EntryPage,
+    unindexed: EntryPage,
+}
+
 impl LocalStore {
-    pub(crate) async fn index_page(&self, read: ReadIndex) -> Result<NodeEntries, StoreError> {
+    pub(crate) async fn index_page(&self, read: ReadIndex) -> Result<MarkedEntries, StoreError> {
         let (&ReadIndex { epoch, ref bucket, index, partition, .. }, catalog) = (&read, self.catalog());
         let Some(definition) = catalog.of(bucket).definitions.iter().find(|known| known.id == index) else {
-            return Ok(NodeEntries::Unknown(catalog.of(bucket).clone()));
+            return Ok(NodeEntries::Unknown(catalog.of(bucket).clone()).into());
         };
         let bucket = &bucket.clone();
         // Check for missing keys before the read. Otherwise a rebuild that ends during the read would make incomplete
@@ -31,16 +37,14 @@ impl LocalStore {
         let may_lack = |partition| may_lack_keys(self, bucket, partition);
         let may_lack_any = || self.rebuilding_count() > 0 || self.closed_partitions().into_iter().any(may_lack);
         let is_partial = partition.map_or_else(may_lack_any, may_lack);
-        let page = self.batches.entries.get(self, read).await?;
+        let found = self.batches.entries.get(self, read).await?;
         if let Source::Attributes(attributes) = &definition.source {
             self.check_fence(bucket, &attributes.key_prefix)?;
         }
         self.check_epoch(epoch)?;
-        Ok(match page {
-            Some(page) if is_partial => NodeEntries::Partial(page),
-            Some(page) => NodeEntries::Complete(page),
-            None => NodeEntries::Building,
-        })
+        let Some(OwnEntries { page, unindexed }) = found else { return Ok(NodeEntries::Building.into()) };
+        let body = if is_partial { NodeEntries::Partial(page) } else { NodeEntries::Complete(page) };
+        Ok(MarkedEntries { body, options: NodeEntriesOptions { unindexed } })
     }
 
     pub(crate) async fn retained_page(
@@ -90,6 +94,21 @@ impl LocalStore {
         let epoch = self.ring().ok_or(StoreError::Refused(Refusal::NotAMember))?.epoch();
         self.in_batches(urgency, work, |batch| self.index_many(epoch, id, batch)).await.into_iter().collect()
     }
+}
+
+/// None unless this node has built the index. A write can replace an entry with a marker, or a marker with an entry. So the
+/// markers are read both before and after the entries.
+pub(super) fn read_entries(store: &Store, read: &ReadIndex) -> Result<Option<OwnEntries>, StoreError> {
+    let markers = || {
+        if read.bucket.properties().holds_items() {
+            return Ok(Some(EntryPage::default()));
+        }
+        store.read_index(read.index, &UnindexedEntries::markers(), MAX_UNINDEXED)
+    };
+    let Some(before) = markers()? else { return Ok(None) };
+    let Some(page) = store.read_index(read.index, &read.span, read.limit)? else { return Ok(None) };
+    let Some(after) = markers()? else { return Ok(None) };
+    Ok(Some(OwnEntries { page, unindexed: EntryPage::merge([&before, &after].into_iter(), Direction::Ascending) }))
 }
 
 fn read_retained(store: &Store, partitions: PartitionCount, read: &ReadRetained) -> Result<RetainedPage, StoreError> {

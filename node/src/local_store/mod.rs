@@ -15,7 +15,6 @@ use std::time::Instant;
 
 use starling_core::get::ReplicaState;
 use starling_core::ids::NodeId;
-use starling_core::index::EntryPage;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::range::{Omit, SparsePage};
@@ -33,6 +32,7 @@ use starling_storage::{Store, StoreError};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
+use self::indexes::OwnEntries;
 use self::read_batches::ReadBatches;
 use crate::local_store::pacer::Pacer;
 use crate::runtime::environment::Environment;
@@ -62,7 +62,7 @@ struct Batches {
     records: Arc<ReadBatches<ObjectKey, Option<Record>>>,
     leaves: Arc<ReadBatches<ObjectKey, Option<Fingerprint>>>,
     ranges: Arc<ReadBatches<(ReadRange, Omit, WallTime), SparsePage>>,
-    entries: Arc<ReadBatches<ReadIndex, Option<EntryPage>>>,
+    entries: Arc<ReadBatches<ReadIndex, Option<OwnEntries>>>,
 }
 
 impl Batches {
@@ -70,12 +70,11 @@ impl Batches {
         let range = |store: &Store, (read, omit, now): &(ReadRange, Omit, WallTime)| {
             store.read_range(&read.group, &read.span, read.limit, read.detail, *omit, *now)
         };
-        let entries = |store: &Store, read: &ReadIndex| store.read_index(read.index, &read.span, read.limit);
         Batches {
             records: Arc::new(ReadBatches::new(Store::record)),
             leaves: Arc::new(ReadBatches::new(Store::fingerprint)),
             ranges: Arc::new(ReadBatches::new(range)),
-            entries: Arc::new(ReadBatches::new(entries)),
+            entries: Arc::new(ReadBatches::new(indexes::read_entries)),
         }
     }
 }

@@ -104,6 +104,8 @@ counters! {
     range_keys_skipped,
     /// Index entries that queries have checked and left out, because the value has changed or expired.
     query_candidates_rejected,
+    /// Keys that queries have read because the index cannot hold their terms.
+    query_unindexed_reads,
     /// Paxos rounds that this node has begun for strict keys. A round can carry many writes.
     strict_rounds,
     /// Paxos rounds that were repeated, because another proposer, a GC round or a new epoch came in between.

@@ -35,7 +35,9 @@ use starling_proto::cut::{AcceptReplyOptions, CutStatus};
 use starling_proto::data::{PutReply, PutRequest, RequestError, WithOptions};
 use starling_proto::feed::{LogEnd, LogEndReply, ReadLog, ReadLogs};
 use starling_proto::hello::Class;
-use starling_proto::index::{BuildProgress, NodeEntries, ReadIndex, ReadRetained, RetainedPage};
+use starling_proto::index::{
+    BuildProgress, MarkedEntries, NodeEntries, NodeEntriesOptions, ReadIndex, ReadRetained, RetainedPage,
+};
 use starling_proto::network::BoxedStream;
 use starling_proto::peer::{
     Accept, Compare, Content, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError,
@@ -114,7 +116,10 @@ impl Peer {
                 let page = self.read_range(context, request.body, request.options.omit);
                 page.map(|page| Ok(Response::ReadRange(range_reply(page)))).boxed()
             }
-            Request::ReadIndex { request } => respond(Response::ReadIndex, self.read_index(context, request.body)),
+            Request::ReadIndex { request } => {
+                let entries = self.read_index(context, request.body);
+                entries.map(|entries| Ok(Response::ReadIndex(index_reply(entries)))).boxed()
+            }
             Request::ReadRetained { request } => respond(Response::ReadRetained, self.read_retained(request.body)),
             Request::LearnIndexes { request } => respond(Response::LearnIndexes, self.learn_indexes(request.body)),
             Request::ReadCatalog { request } => {
@@ -346,7 +351,7 @@ impl Peer {
         self.node.coordinator.own_cut_status(epoch, cut, context.deadline).await.map_err(error_of_failure)
     }
 
-    async fn read_index(self, context: CallContext, read: ReadIndex) -> Result<NodeEntries, PeerError> {
+    async fn read_index(self, context: CallContext, read: ReadIndex) -> Result<MarkedEntries, PeerError> {
         self.ring(read.epoch).await?;
         let step = self.step("read", &context);
         let entries = self.node.cluster.store.index_page(read).await.map_err(peer_error);
@@ -600,6 +605,13 @@ fn store_reply(stored: Result<Option<bool>, PeerError>) -> Reply<(), PeerError, 
 fn range_reply(page: Result<SparsePage, PeerError>) -> Reply<ReplicaPage, PeerError, ReplicaPageOptions> {
     match page {
         Ok(SparsePage { sent, omitted }) => WithOptions { body: Ok(sent), options: ReplicaPageOptions { omitted } },
+        Err(error) => Err(error).into(),
+    }
+}
+
+fn index_reply(entries: Result<MarkedEntries, PeerError>) -> Reply<NodeEntries, PeerError, NodeEntriesOptions> {
+    match entries {
+        Ok(WithOptions { body, options }) => WithOptions { body: Ok(body), options },
         Err(error) => Err(error).into(),
     }
 }

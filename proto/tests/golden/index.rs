@@ -97,6 +97,7 @@ pub fn add_enums(table: &mut Table) {
         Building => NodeEntries::Building,
         Unknown => NodeEntries::Unknown(indexes()),
     });
+    table.row("unindexed", &NodeEntriesOptions { unindexed: page() });
 }
 
 fn definition() -> Definition {

@@ -79,7 +79,8 @@ impl Store {
         let rest = catalog.definitions().filter(|(_, index)| index.id >= from.index && is_built(index.id));
         let Some((bucket, index)) = rest.min_by_key(|(_, index)| index.id) else { return Ok(None) };
         let from = if index.id == from.index { from } else { IndexPosition::start_of(index.id) };
-        let mut check = Check { store: self, bucket, index, counts: EntryCounts::default(), bytes: 0 };
+        let is_outdated = self.outdated_indexes()?.is_some();
+        let mut check = Check { store: self, bucket, index, is_outdated, counts: EntryCounts::default(), bytes: 0 };
         let stage = match from.stage {
             Stage::Records(build) => Some(check.records(build)?),
             Stage::Entries { after } => check.entries(after)?,
@@ -98,6 +99,8 @@ struct Check<'a> {
     store: &'a Store,
     bucket: &'a BucketName,
     index: &'a Definition,
+    /// Until the entries are renewed, a value that another release has left out may have other terms in this release.
+    is_outdated: bool,
     counts: EntryCounts,
     /// The size of the records that were compared.
     bytes: usize,
@@ -129,6 +132,9 @@ impl Check<'_> {
     }
 
     fn lacks_entry(&self, key: &ObjectKey, terms: &BTreeSet<Term>) -> Result<bool, StoreError> {
+        if self.is_outdated && self.has(&entry_key(self.index.id, &Term::LEFT_OUT.entry(key.key())))? {
+            return Ok(false);
+        }
         for term in terms {
             if !self.has(&entry_key(self.index.id, &term.entry(key.key())))? {
                 return Ok(true);
@@ -141,6 +147,9 @@ impl Check<'_> {
     fn check_entry(&mut self, entry: &Bytes) -> Result<bool, StoreError> {
         let Some((term, key)) = Term::split_entry(entry) else { return Ok(true) };
         let Ok(key) = ObjectKey::new(self.bucket.clone(), key) else { return Ok(true) };
+        if self.is_outdated && term == Term::LEFT_OUT {
+            return Ok(false);
+        }
         let id = self.index.id;
         // The marker is read first, because a release removes the marker and the entry without changing the record.
         self.confirm(&key, |check, terms| {

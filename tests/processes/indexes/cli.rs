@@ -18,6 +18,7 @@ async fn the_cli_creates_queries_and_drops_indexes() {
     values_and_bounds_select_keys(&cli);
     mistakes_get_hints(&cli);
     indexes_are_listed_and_dropped(&cli);
+    a_query_in_another_form_than_the_imported_cells_is_refused(&cli);
 }
 
 fn an_index_has_the_imports_before_and_after_its_creation(cli: &Cli) {
@@ -56,7 +57,7 @@ fn values_and_bounds_select_keys(cli: &Cli) {
 
 fn mistakes_get_hints(cli: &Cli) {
     for (code, line, hint) in [
-        (0, "query users by-zip 10115", "add --text"),
+        (1, "query users by-zip 10115", "--text"),
         (1, "query users by-zip --from 1 --to a", "add --text"),
         (1, "query users by-zip --type strict", "use `--type default`"),
         (1, "query users by-name -o json", "`starling index list`"),
@@ -67,6 +68,33 @@ fn mistakes_get_hints(cli: &Cli) {
     ] {
         let output = cli.run(code, line);
         assert!(output.stdout.is_empty() && output.stderr.contains(hint), "{line}: {}", output.stderr);
+    }
+}
+
+fn a_query_in_another_form_than_the_imported_cells_is_refused(cli: &Cli) {
+    cli.0.file("prices.csv", "sku,added,price\nA,2026-11-29,9\nB,2026-11-30,10\nC,2026-12-01,100\n");
+    cli.run(0, "import prices ~/prices.csv --key sku --field added=time");
+    cli.run(0, "index create prices by-added --field added");
+    cli.run(0, "index create prices by-price --field price");
+    for (query, remedy) in [
+        ("by-added 2026-11-30", "--prefix 2026-03-10"),
+        ("by-added --through 2026-11-30 --count", "--prefix 2026-03-10"),
+        ("by-added --from 2026", "--text"),
+        ("by-price --from 9", "--field NAME=number"),
+        ("by-price --from 9 --text", "--field NAME=number"),
+        ("by-price --reverse --limit 1", "--field NAME=number"),
+    ] {
+        let output = cli.run(1, &format!("query prices {query}"));
+        assert!(output.stdout.is_empty() && output.stderr.contains(remedy), "{query}: {}", output.stderr);
+    }
+    for (query, keys) in [
+        ("by-added --prefix 2026-11-30", "B\n"),
+        ("by-added --from 2026-11-30 --to 2026-12-01", "B\n"),
+        ("by-added 2026-11-28", ""),
+        ("by-price 10 --text", "B\n"),
+        ("by-price --from 9 --text --prefix=", "A\n"),
+    ] {
+        assert_eq!(cli.text(&format!("query prices {query} --keys")), keys, "{query}");
     }
 }
 

@@ -7,6 +7,7 @@ mod features;
 mod http;
 mod operations;
 mod renewal;
+mod unindexed;
 
 use starling_client::Bucket;
 use starling_client::index::Query;

@@ -5,6 +5,9 @@ use starling_client::index::Source;
 use starling_core::metadata::Metadata;
 use starling_tests::{Cluster, Starling, eventually, level, previous_release, short_or_soak};
 
+use super::numbers;
+use super::unindexed::write_articles;
+
 /// Each value has a term on which the releases differ, in each of two indexes.
 async fn write(client: &Client, numbers: std::ops::Range<u64>) {
     let place = Metadata::new([("index-place_bin", "47.37,8.54")]).unwrap();
@@ -15,15 +18,19 @@ async fn write(client: &Client, numbers: std::ops::Range<u64>) {
     }
 }
 
-async fn check_renewed(cluster: &Cluster, keys: u64) {
-    let client = cluster.patient_client().await;
+async fn wait_for_renewal(cluster: &Cluster, node: usize) {
     // The log spans restarts, and the metric is 0 before the renewal begins.
     let is_renewed = || async {
-        let log = cluster.log_of(1);
+        let log = cluster.log_of(node);
         let this_run = log.rsplit("--- starling local").next().unwrap();
         if this_run.contains("renewed the index entries") { Ok(()) } else { Err(this_run.to_owned()) }
     };
     eventually("the entries are renewed", is_renewed).await;
+}
+
+async fn check_renewed(cluster: &Cluster, keys: u64) {
+    wait_for_renewal(cluster, 1).await;
+    let client = cluster.patient_client().await;
     for bucket in [client.bucket("shops").unwrap(), client.strict("shops").unwrap()] {
         let place = |term| bucket.query("riak").equal("place_bin").equal(term);
         for (query, expected) in
@@ -72,4 +79,36 @@ async fn the_entries_of_c6244a5b_are_renewed_after_a_kill_and_after_a_downgrade(
     write(&cluster.patient_client().await, keys..keys + 1).await;
     restart(&mut cluster, None, &[]).await;
     check_renewed(&cluster, keys + 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolling_upgrade_finds_the_values_that_0_1_5_has_left_out_and_a_downgrade_removes_their_markers() {
+    let Some(previous_release) = previous_release() else { return };
+    let mut cluster = Cluster::start_build(3, previous_release.clone()).await;
+    let client = cluster.patient_client().await;
+    let buckets = [client.bucket("articles").unwrap(), client.strict("articles").unwrap()];
+    for bucket in &buckets {
+        bucket.create_index("by-tag", ["tags"]).await.unwrap();
+        write_articles(bucket).await;
+        assert_eq!(numbers(bucket.query("by-tag").equal("recalled")).await, [0, 4]);
+    }
+    let restart = async |cluster: &mut Cluster, node: usize| {
+        cluster.stop(node);
+        cluster.restart(node).await;
+        wait_for_renewal(cluster, node).await;
+        for bucket in &buckets {
+            let found = numbers(bucket.query("by-tag").limit(5)).await;
+            assert!(found.contains(&0) && found.contains(&4), "{found:?}");
+        }
+        Starling::of(cluster).json(0, &["node", "verify", &format!("n{node}")]);
+    };
+    cluster.set_flags(&["--allow-downgrade", "on"]);
+    for node in 1..=3 {
+        restart(&mut cluster, node).await;
+    }
+    for bucket in &buckets {
+        assert_eq!(numbers(bucket.query("by-tag").equal("recalled")).await, [0, 1, 2, 3, 4]);
+    }
+    cluster.set_build(Some(previous_release));
+    restart(&mut cluster, 1).await;
 }

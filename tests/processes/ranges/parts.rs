@@ -76,7 +76,7 @@ async fn a_query_for_a_time_in_another_form_than_the_indexed_times_is_refused() 
     events.create_index("by-time", ["at"]).await.unwrap();
     let (query, other) = (|| events.query("by-time"), "2026-11-30T00:00:00Z");
     for mistaken in [query().equal(other), query().from(other), query().to(other)] {
-        assert!(mistaken.count().await.unwrap_err().to_string().contains("six decimals"));
+        assert!(mistaken.count().await.unwrap_err().to_string().contains("2026-03-10T10:00:00.000000Z"));
     }
     for right in [query().equal(stored), query().from("2026-11-29T00:00:00Z"), query().through(other)] {
         assert_eq!(right.count().await.unwrap().found, 1);

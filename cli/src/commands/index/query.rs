@@ -16,7 +16,6 @@ use crate::commands::other_types;
 use crate::commands::paging::{Paging, note_cursor, print_end, print_entries};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Kind, Out};
-use crate::report::listing::warn_if_incomplete;
 use crate::report::query::{QueryEntry, QueryReport};
 
 const EXAMPLES: &str = "\
@@ -35,6 +34,10 @@ siblings, a key can match more than once: `-o json` shows the term of each match
 A query is not a snapshot.";
 
 const TRY_TEXT: &str = "a value was read as a JSON number, boolean or null: if the field holds text, add --text";
+
+const INCOMPLETE: &str = "the result may be incomplete: the unreachable members could have acknowledged writes on their own, \
+                          or values that the index cannot hold were skipped. `starling cluster status` shows the members, \
+                          and --left-out lists such values";
 
 /// Find keys by the fields of a secondary index
 #[derive(Debug, Args)]
@@ -57,7 +60,7 @@ pub struct QueryArgs {
     /// Only texts with this prefix
     #[arg(long)]
     prefix: Option<String>,
-    /// Find the values that the index leaves out, because they are not JSON, lack a field, or exceed a limit
+    /// Find the values that have no entry in the index, because they are not JSON, lack a field, or exceed a limit
     #[arg(long, conflicts_with_all = ["values", "from", "to", "through", "prefix"])]
     left_out: bool,
     /// Read all values and bounds as text
@@ -77,7 +80,9 @@ pub async fn run(args: QueryArgs, global: &Global, out: &Out) -> Result<ExitCode
         (false, true) => print_matches(query.keys_only(), &mut report, out).await?,
         (false, false) => print_matches(query, &mut report, out).await?,
     };
-    warn_if_incomplete(report.may_be_incomplete, "the result", out);
+    if report.may_be_incomplete {
+        out.warn(INCOMPLETE);
+    }
     if let Some(cursor) = &report.next {
         note_cursor(cursor, out);
     }
@@ -85,11 +90,7 @@ pub async fn run(args: QueryArgs, global: &Global, out: &Out) -> Result<ExitCode
         return Err(args.failure(error, bucket.name(), &session, out).await);
     }
     if report.count == 0 {
-        out.note(if args.has_only_text() {
-            "no key matches".to_owned()
-        } else {
-            format!("no key matches; {TRY_TEXT}")
-        });
+        out.note("no key matches");
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -147,17 +148,13 @@ impl QueryArgs {
         Scalar::from_json(word).ok().filter(|_| !self.text).unwrap_or_else(|| word.into())
     }
 
-    fn has_only_text(&self) -> bool {
-        let mut words = self.values.iter().chain(&self.from).chain(&self.to).chain(&self.through);
-        words.all(|word| self.is_text(word))
-    }
-
     /// Whether the JSON type of an argument may have caused a refusal. `--from 2026 --to 2026-07` mixes a number with
     /// text, and a group is always text.
     fn may_need_text(&self) -> bool {
         let bounds = || self.from.iter().chain(&self.to).chain(&self.through).map(|word| self.is_text(word));
         let is_mixed = !bounds().all(identity) && (self.prefix.is_some() || bounds().any(identity));
-        let group = self.values.first().filter(|_| self.named.bucket_type.properties().has_ranges());
+        let group =
+            self.values.first().filter(|_| self.named.bucket_type.unwrap_or_default().properties().has_ranges());
         is_mixed || group.is_some_and(|word| !self.is_text(word))
     }
 

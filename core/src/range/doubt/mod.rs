@@ -86,11 +86,6 @@ pub enum Mistake {
          part: from_=(\"open\", 9) in Python, from: [\"open\", 9] in JavaScript, or [\"open\",9] in the CLI and over HTTP"
     )]
     JoinedParts,
-    #[error(
-        "the indexed field has times in UTC with six decimals, but the query has another form, and would find other keys. \
-         Write the time as 2026-03-10T10:00:00.000000Z"
-    )]
-    UnencodedTimeTerm,
 }
 
 impl Doubt {

@@ -8,15 +8,18 @@ use starling_core::index::{BucketIndexes, IndexId};
 use starling_core::name::BucketName;
 use starling_core::report::Failure;
 use starling_proto::calls::not_understood;
-use starling_proto::index::{BuildProgress, NodeEntries, ReadCatalog, ReadIndex, ReadRetained, RetainedPage};
+use starling_proto::index::{BuildProgress, MarkedEntries, ReadCatalog, ReadIndex, ReadRetained, RetainedPage};
 use starling_proto::peer::PeerClient;
 use starling_proto::trace::Trace;
 
 use super::{Link, peer_failure};
 
 impl Link {
-    pub async fn read_index(&self, read: ReadIndex, trace: Trace, timeout: Duration) -> Result<NodeEntries, Failure> {
-        let call = |client: Arc<PeerClient>, context| async move { client.read_index(context, read.into()).await };
+    pub async fn read_index(&self, read: ReadIndex, trace: Trace, timeout: Duration) -> Result<MarkedEntries, Failure> {
+        let call = |client: Arc<PeerClient>, context| async move {
+            let reply = client.read_index(context, read.into()).await?;
+            Ok(reply.body.map(|body| MarkedEntries { body, options: reply.options }).into())
+        };
         self.timed(&self.ranges, trace, timeout, call).await?.map_err(peer_failure)
     }
 

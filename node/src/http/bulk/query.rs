@@ -120,7 +120,7 @@ impl Page {
 
 impl Match {
     fn new(entry: ScanEntry, term: &[Scalar], has_values: bool, codec: CursorCodec) -> Match {
-        let cursor = cursor_after(codec.encode(&Term::of(term).entry(&entry.key)));
+        let cursor = cursor_after(codec.encode(&Term::of(term).cut().entry(&entry.key)));
         let raw = |scalar: &Scalar| RawValue::from_string(scalar.to_string()).expect("a scalar is displayed as JSON");
         Match {
             entry: EntryWithCursor { entry: Entry::new(entry, has_values), cursor },

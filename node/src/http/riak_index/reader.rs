@@ -158,5 +158,5 @@ fn match_of(term: &[Scalar], key: Bytes, codec: CursorCodec) -> Match {
         Some(Scalar::Text(text)) => text.clone(),
         integer => integer.map(Scalar::to_string).unwrap_or_default(),
     };
-    Match { term: value.into(), position: codec.encode(&Term::of(term).entry(&key)), key }
+    Match { term: value.into(), position: codec.encode(&Term::of(term).cut().entry(&key)), key }
 }

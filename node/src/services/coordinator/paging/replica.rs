@@ -13,7 +13,7 @@ use starling_core::range::{Omit, ReplicaPage, SparsePage};
 use starling_core::report::{Failure, Refusal};
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::hello::Class;
-use starling_proto::index::{NodeEntries, ReadIndex};
+use starling_proto::index::{MarkedEntries, ReadIndex};
 use starling_proto::peer::{Content, Fetch, List, ListReply, PeerClient, Read};
 use starling_proto::range::ReadRange;
 use starling_proto::scan::ScanVotes;
@@ -113,7 +113,7 @@ impl<'a> ReplicaHandle<'a> {
         self.noted(page)
     }
 
-    pub async fn index_entries(self, read: ReadIndex) -> Result<NodeEntries, Failure> {
+    pub async fn index_entries(self, read: ReadIndex) -> Result<MarkedEntries, Failure> {
         let leg = self.coordinator.telemetry.leg(self.request.trace, LegCall::Read, self.node);
         let limit = self.time_for_read(false);
         let entries = match self.link(Class::Peer) {

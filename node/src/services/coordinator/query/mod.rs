@@ -1,10 +1,13 @@
 //! A page of a query. [`starling_core::index`] explains the steps.
 //!
-//! `candidates.rs` asks the nodes for their entries, and `objects.rs` reads and checks their keys.
+//! `candidates.rs` asks the nodes for their entries, and `objects.rs` reads and checks their keys. `unindexed.rs` adds
+//! the keys whose terms the index cannot hold.
 
 mod candidates;
 mod objects;
+mod unindexed;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -22,7 +25,7 @@ use starling_proto::index::{NO_SUCH_INDEX, QueryPage, QueryRequest};
 use starling_proto::range::RangeContents;
 
 use self::candidates::Candidates;
-use crate::services::coordinator::get::Found;
+use self::objects::Checked;
 use crate::services::coordinator::paging::{StepError, in_time, page_clock};
 use crate::services::coordinator::range::PageBuilder;
 use crate::services::coordinator::{Coordinator, Request, invalid};
@@ -41,6 +44,8 @@ struct QueryRead<'a> {
     clock: PageClock,
     page: PageBuilder,
     terms: Vec<Vec<Scalar>>,
+    /// The marked keys that have no term in the rest of the span, so that later steps need not read them.
+    unindexed_without_match: BTreeSet<Bytes>,
 }
 
 /// An index entry, and its two parts.
@@ -123,7 +128,17 @@ impl<'a> QueryRead<'a> {
         group.iter().for_each(|group| node.telemetry.keys.note(group, false, Instant::now()));
         let partition = group.map(|group| request.ring.read().partition_of(&group));
         let page = PageBuilder::new(query.bucket.clone(), query.contents, query.limit, span);
-        Ok(QueryRead { node, request, query, index, partition, clock: page_clock(request), page, terms: Vec::new() })
+        Ok(QueryRead {
+            node,
+            request,
+            query,
+            index,
+            partition,
+            clock: page_clock(request),
+            page,
+            terms: Vec::new(),
+            unindexed_without_match: BTreeSet::new(),
+        })
     }
 
     async fn fill(&mut self, state: &mut PageState) -> Result<(), QueryError> {
@@ -132,7 +147,10 @@ impl<'a> QueryRead<'a> {
             // Each rejected candidate makes the next step larger, so that a small limit does not cost a round trip for
             // each expired key.
             let limit = room.saturating_add(self.page.skipped as usize).min(STEP_ENTRIES);
-            let step = in_time(self.time_limit(), self.read_candidates(span, limit, state)).await?;
+            let mut step = in_time(self.time_limit(), self.read_candidates(span.clone(), limit, state)).await?;
+            if step.has_markers() && !self.query.range.left_out {
+                in_time(self.time_limit(), self.add_unindexed(&mut step, span, limit, state).boxed()).await?;
+            }
             let mut rest = step.page.entries.as_slice();
             while !rest.is_empty() && !self.page.is_full() {
                 self.node.admission.enlarge(&mut admitted, self.page.bytes + step.page.weight())?;
@@ -146,16 +164,23 @@ impl<'a> QueryRead<'a> {
     /// Checks one or more candidates from the start of `entries`. Returns how many were checked, including rejected
     /// candidates.
     async fn check_first(&mut self, entries: &[Bytes], step: &Candidates) -> Result<usize, StepError> {
-        let candidates: Vec<Candidate> = entries.iter().map(|entry| self.decode(entry)).collect::<Result<_, _>>()?;
+        let mut candidates: Vec<Candidate> =
+            entries.iter().map(|entry| self.decode(entry)).collect::<Result<_, _>>()?;
+        // An unindexed value can have hundreds of candidates, and each check parses the whole value.
+        if let Some(large) = candidates.iter().position(|it| step.sent.iter().any(|sent| sent.marks(it))) {
+            candidates.truncate(large + 1);
+        }
         let (matches, time) = in_time(self.time_limit(), self.read_matches(&candidates, step)).await?;
         let mut passed = 0;
-        for (candidate, found) in candidates.into_iter().zip(matches) {
+        for (candidate, checked) in candidates.into_iter().zip(matches) {
             if self.page.is_full() {
                 break;
             }
-            let found = found?;
-            found.iter().try_for_each(|found| self.page.check(&found.answer.object, &time))?;
-            self.add(candidate, found, &time);
+            let checked = checked?;
+            if checked.is_match {
+                self.page.check(&checked.found.answer.object, &time)?;
+            }
+            self.add(candidate, checked, &time);
             passed += 1;
         }
         Ok(passed)
@@ -169,18 +194,19 @@ impl<'a> QueryRead<'a> {
         Term::split_entry(entry).and_then(candidate).ok_or_else(damaged)
     }
 
-    /// `found` is none if the candidate does not match.
-    fn add(&mut self, Candidate { entry, term, key }: Candidate, found: Option<Found>, time: &ExpiryTime) {
-        let Some(found) = found else {
+    fn add(&mut self, Candidate { entry, term, key }: Candidate, checked: Checked, time: &ExpiryTime) {
+        let Checked { found, is_match } = checked;
+        if !is_match {
             self.page.progress.pass(entry, false);
             self.page.skipped += 1;
             return;
-        };
+        }
+        let kind = ValueKind::of(found.ring.read(), &key);
         if self.query.contents != RangeContents::Count {
+            let term = self.index.source.whole_term(&key, &found.answer.object.present(kind, time.now), term);
             self.page.bytes += term.as_bytes().len();
             self.terms.push(term.scalars());
         }
-        let kind = ValueKind::of(found.ring.read(), &key);
         let context = |key: &ObjectKey, object: &Object| found.context(key, kind.context(object, time));
         self.page.add(entry, key.key().clone(), &found.answer.object, kind, time.now, context);
     }

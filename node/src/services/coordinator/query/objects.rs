@@ -8,6 +8,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use starling_core::expiry::ExpiryTime;
 use starling_core::ids::NodeId;
+use starling_core::index::Term;
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
@@ -20,25 +21,29 @@ use super::{Candidate, QueryRead};
 use crate::services::coordinator::get::Found;
 use crate::services::coordinator::paging::StepError;
 
+pub(super) struct Checked {
+    pub found: Found,
+    pub is_match: bool,
+}
+
 impl QueryRead<'_> {
-    /// Reads one or more candidates from the start. The result of a candidate is none if it does not match at the returned
-    /// time.
+    /// Reads one or more candidates from the start, and checks them at the returned time.
     pub(super) async fn read_matches(
         &self,
         candidates: &[Candidate],
         step: &Candidates,
-    ) -> Result<(Results<Option<Found>>, ExpiryTime), StepError> {
+    ) -> Result<(Results<Checked>, ExpiryTime), StepError> {
         let node = self.node;
         let request = self.request;
         let of_fallbacks = candidates.iter().map(|it| (it.key.clone(), self.fallbacks_of(it, step))).collect();
         let hinted = node.read_named(request, of_fallbacks).await?;
         let mut reads = self.read_quorums(&candidates[..hinted.len()]).await?;
-        merge_copies(&mut reads, hinted);
+        self.merge_copies(candidates, &mut reads, hinted).await;
 
         let time = node.cluster.expiry_time();
         let is_match = |candidate: &Candidate, found: &Found| {
             let live = found.answer.object.present(ValueKind::of(found.ring.read(), &candidate.key), time.now);
-            self.index.source.matches(&candidate.key, &live, &candidate.term)
+            candidate.term != Term::UNINDEXED && self.index.source.matches(&candidate.key, &live, &candidate.term)
         };
         let mut matches = Vec::with_capacity(reads.len());
         let mut of_primaries: Vec<(ObjectKey, Vec<NodeId>)> = Vec::with_capacity(reads.len());
@@ -51,11 +56,11 @@ impl QueryRead<'_> {
 
         let named = node.read_named(request, of_primaries).await?;
         let has_changed: Vec<bool> = named.iter().map(Option::is_some).collect();
-        merge_copies(&mut reads, named);
+        self.merge_copies(candidates, &mut reads, named).await;
         let check = |(index, found): (usize, Result<Found, _>)| {
             let still_matches =
                 |found: &Found| if has_changed[index] { is_match(&candidates[index], found) } else { matches[index] };
-            found.map(|found| Some(found).filter(still_matches))
+            found.map(|found| Checked { is_match: still_matches(&found), found })
         };
         Ok((reads.into_iter().enumerate().map(check).collect(), time))
     }
@@ -71,6 +76,19 @@ impl QueryRead<'_> {
         })
     }
 
+    /// Also drops the reads that `copies` does not reach.
+    async fn merge_copies(&self, candidates: &[Candidate], reads: &mut Results<Found>, copies: Vec<Option<Object>>) {
+        reads.truncate(copies.len());
+        for ((Candidate { key, .. }, found), copy) in candidates.iter().zip(reads).zip(copies) {
+            let (Ok(found), Some(copy)) = (found, copy) else { continue };
+            let object = &mut found.answer.object;
+            if !object.clock().covers_all(copy.clock()) {
+                object.merge(&copy);
+                self.node.drop_late_attempts(self.request, key.bucket(), vec![(key.key(), object)]).await;
+            }
+        }
+    }
+
     /// The fallbacks that have answered, and have named the key or may hold a hint of it. A hint matters even if it
     /// lacks the term, because it may supersede the value that has the term.
     fn fallbacks_of(&self, candidate: &Candidate, step: &Candidates) -> Vec<NodeId> {
@@ -80,10 +98,10 @@ impl QueryRead<'_> {
         let primaries = self.request.ring.read().primaries_of(&candidate.key);
         let may_hold_hint =
             |node| primaries.iter().filter_map(|primary| step.hints.get(primary)).any(|all| all.contains(node));
-        let others = step.sent.iter().filter(|(node, _)| !primaries.contains(node));
+        let others = step.sent.iter().filter(|sent| !primaries.contains(&sent.node));
         let direction = self.query.range.direction;
-        let fallbacks = others.filter(|(node, page)| may_hold_hint(node) || page.contains(&candidate.entry, direction));
-        distinct(fallbacks.map(|(node, _)| *node))
+        let fallbacks = others.filter(|sent| may_hold_hint(&sent.node) || sent.names(candidate, direction));
+        distinct(fallbacks.map(|sent| sent.node))
     }
 
     fn unread_primaries(&self, candidate: &Candidate, found: &Found, step: &Candidates) -> Vec<NodeId> {
@@ -92,17 +110,8 @@ impl QueryRead<'_> {
         }
         let layout = self.request.ring.read();
         let direction = self.query.range.direction;
-        let named =
-            step.sent.iter().filter(|(_, page)| page.contains(&candidate.entry, direction)).map(|(node, _)| *node);
+        let named = step.sent.iter().filter(|sent| sent.names(candidate, direction)).map(|sent| sent.node);
         distinct(named.filter(|node| !found.answer.has_merged(*node) && layout.is_primary_of(&candidate.key, *node)))
-    }
-}
-
-/// Also drops the reads that `copies` does not reach.
-fn merge_copies(reads: &mut Results<Found>, copies: Vec<Option<Object>>) {
-    reads.truncate(copies.len());
-    for (found, copy) in reads.iter_mut().zip(copies).filter_map(|(found, copy)| found.as_mut().ok().zip(copy)) {
-        found.answer.object.merge(&copy);
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use starling_core::index::TimeDoubt;
+use starling_core::index::{TermDoubt, TermMistake};
 use starling_core::name::BucketName;
 use starling_core::range::{Doubt, GroupRange, Mistake, encoded_prefix};
 use starling_proto::data::{KeysRequest, RequestError};
@@ -43,17 +43,18 @@ impl Coordinator {
         request: &Request,
         query: QueryRequest,
     ) -> Result<QueryPage, RequestError> {
-        let catalog = self.cluster.store.catalog();
-        let doubt = catalog.of(&query.bucket).named(&query.index).and_then(|index| query.range.doubt(&index.source));
-        let asked = RangeRequest::new(query.bucket.clone(), GroupRange::default());
         let page = self.query(request.clone(), query.clone()).await?;
-        if query.range.after.is_none() {
-            for doubt in query.range.time_doubts(page.terms.first().map(Vec::as_slice)) {
-                if Box::pin(self.has_misplaced_time(request, &query, &doubt)).await {
-                    return Err(invalid(Mistake::UnencodedTimeTerm));
+        let catalog = self.cluster.store.catalog();
+        let source = catalog.of(&query.bucket).named(&query.index).map(|index| &index.source);
+        if let Some(source) = source.filter(|_| query.range.after.is_none()) {
+            for doubt in query.range.form_doubts(source, page.found.count, &page.terms) {
+                if let Some(mistake) = Box::pin(self.settle(request, &query, doubt)).await {
+                    return Err(invalid(mistake));
                 }
             }
         }
+        let doubt = source.and_then(|source| query.range.doubt(source));
+        let asked = RangeRequest::new(query.bucket.clone(), GroupRange::default());
         match doubt.filter(|_| page.found.entries.is_empty()) {
             Some(doubt) if Box::pin(self.is_proven(request, &asked, &doubt)).await => Err(invalid(doubt.mistake)),
             _ => Ok(page),
@@ -96,11 +97,26 @@ impl Coordinator {
         }
     }
 
-    async fn has_misplaced_time(self: &Arc<Self>, request: &Request, asked: &QueryRequest, doubt: &TimeDoubt) -> bool {
-        let contents = RangeContents::Entries { values: false, contexts: false };
-        let probe = QueryRequest { range: doubt.evidence.clone(), limit: 1, contents, ..asked.clone() };
-        let page = self.query(for_probes(request), probe).await;
-        page.is_ok_and(|page| page.terms.first().is_some_and(|term| doubt.is_shown_by(term)))
+    /// Runs the probes of a doubt. None if they prove no mistake.
+    async fn settle(
+        self: &Arc<Self>,
+        request: &Request,
+        asked: &QueryRequest,
+        mut doubt: TermDoubt,
+    ) -> Option<TermMistake> {
+        loop {
+            let probe = match doubt {
+                TermDoubt::Proven(mistake) => return Some(mistake),
+                TermDoubt::Open(probe) => probe,
+            };
+            let contents = RangeContents::Entries { values: false, contexts: false };
+            let query = QueryRequest { range: probe.range.clone(), limit: probe.limit, contents, ..asked.clone() };
+            let page = self.query(for_probes(request), query).await.ok()?;
+            if page.terms.is_empty() && page.found.next.is_some() {
+                return None;
+            }
+            doubt = probe.judge(&page.terms)?;
+        }
     }
 
     /// None if the read fails, or ends among deleted keys.
