@@ -140,7 +140,9 @@ impl Error {
                     "nothing was done; try again when more primaries are up, or choose a sloppy quorum"
                 }
                 Some(PARTITION_CLOSED) => "nothing was done; `starling doctor` says how to reopen the partition",
-                Some(REQUEST_FORGOTTEN) => "the write may have happened; read the key, and check this machine's clock",
+                Some(REQUEST_FORGOTTEN) => {
+                    "the write may be in effect; read the key, and check this machine's clock if this error is frequent"
+                }
                 Some(REGIONS_NOT_MET) => {
                     "the write is durable in its own region; repeat it with the same request id to wait again"
                 }

@@ -93,11 +93,12 @@ impl Transaction {
         self
     }
 
-    /// Names the transaction, so that any client can repeat it safely. A name has 1 to [`MAX_NAME_BYTES`] bytes, and is kept in
-    /// the whole cluster for the nodes' `transaction_name_ttl`, which is ten minutes by default.
+    /// Names the transaction, so that any client of the same user can repeat it safely. A name has 1 to
+    /// [`MAX_NAME_BYTES`] bytes, and is kept for the nodes' `transaction_name_ttl`, which is ten minutes by default.
     ///
     /// The same name with the same actions gets the first outcome again, even if that was a failed action. With other
-    /// actions, the error is [`ErrorKind::NameInUse`](crate::ErrorKind::NameInUse).
+    /// actions, the error is [`ErrorKind::NameInUse`](crate::ErrorKind::NameInUse). If a restore may have undone the first
+    /// commit, the error has the [code](Error::code) `request_forgotten`: read the keys.
     pub fn name(self, name: impl Into<String>) -> Transaction {
         Transaction { name: Some(name.into()), ..self }
     }
@@ -116,7 +117,7 @@ impl Transaction {
     /// Repeats a transaction whose outcome is unknown. Hot keys forget an id soon, so prefer a [name](Transaction::name).
     ///
     /// Repeat exactly the same actions. An id identifies a transaction only together with its keys, so the same id with
-    /// other keys may commit as a separate transaction. Only a name is cluster-wide.
+    /// other keys may commit as a separate transaction. A name holds for any keys.
     pub fn request(self, id: RequestId) -> Transaction {
         Transaction { request: id.into(), is_repetition: true, ..self }
     }

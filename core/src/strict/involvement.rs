@@ -10,6 +10,7 @@ use crate::fault::{self, Fault};
 use crate::object::{Object, Sibling};
 use crate::request::ValueHash;
 use crate::transaction::{Decisions, Intent, Obstacle, Owner, Reply};
+use crate::wall::WallTime;
 
 /// How far a key is involved in transactions. The second sibling stores this in place of its hash. So it can be read
 /// without decoding, and from an outline.
@@ -83,6 +84,13 @@ impl Register {
     /// The answer of a named transaction's home to a transaction with this digest. None if the name has no verdict.
     pub fn named_verdict(home: &Object, digest: u64) -> Option<Reply> {
         decode_bookkeeping(home.siblings().get(1)?).ok()?.decisions.named_verdict(digest)
+    }
+
+    /// Like [`Register::named_verdict`], but none if the name is free again.
+    pub(crate) fn unexpired_verdict(home: &Object, digest: u64, now: WallTime) -> Option<Reply> {
+        let mut decisions = decode_bookkeeping(home.siblings().get(1)?).ok()?.decisions;
+        decisions.expire_name(now);
+        decisions.named_verdict(digest)
     }
 
     /// The attempt whose intent may change the value.

@@ -26,8 +26,8 @@ use crate::cut::CutId;
 use crate::fault::{self, Fault};
 use crate::ids::{NodeId, RequestId};
 use crate::name::ObjectKey;
-use crate::object::Sibling;
-use crate::strict::{Attempt, Ballot, Claim, ClaimRefused};
+use crate::object::{Object, Sibling};
+use crate::strict::{Attempt, Ballot, Claim, ClaimRefused, Register};
 use crate::wall::WallTime;
 
 /// A coordinator gives up once its calls have failed this often. Each call has already tried all proposers.
@@ -42,6 +42,8 @@ pub struct Coordination {
     transaction: Arc<Transaction>,
     /// None for a read.
     claim: Option<Claim>,
+    /// See [`Transaction::last_restore`].
+    last_restore: Option<WallTime>,
     node: NodeId,
     attempt: AttemptId,
     /// Whether an earlier call may have committed this attempt, or may still commit it.
@@ -77,6 +79,8 @@ pub enum Answer {
     Committed {
         repeated: bool,
     },
+    /// Another coordinator has committed the request, but a later restore may have undone its writes.
+    CommittedBeforeRestore,
     /// No attempt of the request has committed, and none ever will.
     Failed(ActionFailure),
     /// The values of a read, in the client's order.
@@ -93,16 +97,24 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// None unless the home's reply has a verdict.
-    pub fn of_earlier_request(reply: &Reply) -> Option<Answer> {
+    /// None unless the home's reply has a verdict. See [`Transaction::last_restore`].
+    pub fn of_earlier_request(reply: &Reply, last_restore: Option<WallTime>) -> Option<Answer> {
         if let Reply::NameInUse(verdict) = reply {
             return Some(Answer::NameInUse { has_committed: matches!(verdict, Verdict::Committed(_)) });
         }
         let Reply::Decided(Ok(verdict)) = reply else { return None };
         Some(match verdict {
-            Verdict::Committed(_) => Answer::Committed { repeated: true },
+            Verdict::Committed(attempt) => Answer::of_earlier_commit(*attempt, last_restore),
             Verdict::Failed(failure) => Answer::Failed(*failure),
         })
+    }
+
+    fn of_earlier_commit(attempt: AttemptId, last_restore: Option<WallTime>) -> Answer {
+        if Some(attempt.date) <= last_restore {
+            Answer::CommittedBeforeRestore
+        } else {
+            Answer::Committed { repeated: true }
+        }
     }
 }
 
@@ -140,6 +152,12 @@ impl Coordination {
         Coordination { stretch_ends, is_in_order: self.is_in_order || is_repeated, ..self }
     }
 
+    /// Doubts the commits of earlier requests up to the time of [`Transaction::last_restore`].
+    #[must_use]
+    pub fn after_restore(self, last_restore: Option<WallTime>) -> Coordination {
+        Coordination { last_restore, ..self }
+    }
+
     pub fn home(&self) -> &ObjectKey {
         self.transaction.home()
     }
@@ -155,6 +173,21 @@ impl Coordination {
     /// Whether the outcome would be unknown if the coordinator gave up before its next calls.
     pub fn is_in_doubt(&self) -> bool {
         self.is_in_doubt && self.proposes_commit()
+    }
+
+    /// The [other home](Transaction::other_home), if it has to be read before the next calls. Pass its chosen state to
+    /// [`Coordination::after_other_home`].
+    ///
+    /// That read follows the prepares. An attempt commits only while it holds all keys (R43), so the read finds each
+    /// commit of a repetition, and no repetition can commit before this attempt has ended.
+    pub fn home_to_read(&self) -> Option<&ObjectKey> {
+        self.transaction.other_home().filter(|_| matches!(self.phase, Phase::Deciding(_)) && !self.is_in_doubt)
+    }
+
+    /// Returns none if the other home has no verdict, so that the coordination continues.
+    pub fn after_other_home(&self, other_home: &Object, now: WallTime) -> Option<Ending> {
+        let verdict = Register::unexpired_verdict(other_home, self.claim?.digest, now)?;
+        Answer::of_earlier_request(&verdict, self.last_restore).map(|answer| self.end(answer))
     }
 
     /// The calls to send next. The list is never empty. Only its last call may be repeated while it is blocked.
@@ -273,6 +306,7 @@ impl Coordination {
         let mut new = Coordination {
             transaction,
             claim,
+            last_restore: None,
             node,
             attempt,
             is_in_doubt: false,
@@ -341,7 +375,7 @@ impl Coordination {
     fn end_with_verdict(&self, verdict: Result<Verdict, ClaimRefused>) -> Ending {
         match verdict {
             Ok(Verdict::Committed(attempt)) if attempt == self.attempt => self.end_with_commit(None),
-            Ok(Verdict::Committed(_)) => self.end(Answer::Committed { repeated: true }),
+            Ok(Verdict::Committed(attempt)) => self.end(Answer::of_earlier_commit(attempt, self.last_restore)),
             Ok(Verdict::Failed(failure)) => self.end(Answer::Failed(failure)),
             Err(refused) => self.end(Answer::Refused(refused)),
         }

@@ -81,7 +81,7 @@ impl Decisions {
         if let Some(commit) = self.open_commit(decide.attempt) {
             return Some(commit.cut.map_or(own_commit, Reply::CommittedAfter));
         }
-        self.named.take_if(|named| named.until < moment.now.before(2 * CLOCK_PRECISION));
+        self.expire_name(moment.now);
         let answer = match self.named_verdict(decide.claim.digest) {
             Some(answer) => {
                 self.keep_for_retries(decide, &answer, moment);
@@ -93,6 +93,10 @@ impl Decisions {
             self.abort(decide.attempt);
         }
         Some(answer)
+    }
+
+    pub fn expire_name(&mut self, now: WallTime) {
+        self.named.take_if(|named| named.until < now.before(2 * CLOCK_PRECISION));
     }
 
     pub fn named_verdict(&self, digest: u64) -> Option<Reply> {

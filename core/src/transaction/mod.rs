@@ -33,5 +33,7 @@ pub use self::decisions::{ActionFailure, FailureReason, MAX_OPEN_INTENTS, OpenCo
 pub(crate) use self::intent::Intent;
 pub use self::intent::{AttemptId, Fate, Owner};
 pub use self::read::{Chosen, KeyRead, Observation, Snapshot, SnapshotProgress};
-pub use self::request::{Action, InvalidTransaction, MAX_BYTES, MAX_KEYS, MAX_NAME_BYTES, NAMES_BUCKET, Transaction};
+pub use self::request::{
+    Action, InvalidTransaction, MAX_BYTES, MAX_KEYS, MAX_NAME_BYTES, NAMES_BUCKET, NameHomes, Transaction,
+};
 pub use self::step::{Call, Decide, Proposal, Reply, Step, Turn};

@@ -10,7 +10,9 @@ use crate::bucket_type::Values;
 use crate::codec;
 use crate::name::{BucketName, BucketType, ObjectKey};
 use crate::request::ValueHash;
+use crate::settings::{AnySetting, Settings};
 use crate::strict::{Change, InvalidOperation, MAX_VERSIONS, Precondition};
+use crate::wall::WallTime;
 
 pub const MAX_KEYS: usize = 100;
 /// Maximum total size of a transaction's keys and values.
@@ -47,9 +49,21 @@ pub(super) struct Part {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Name {
     pub home: ObjectKey,
+    /// Where another member may have decided this name.
+    pub other_home: Option<ObjectKey>,
     pub holds_for: Duration,
     /// Whether a failure uses up the name. If false, a failure is final only for its own request id.
     pub binds_failures: bool,
+}
+
+/// Where the members decide the names of users. In release 5, all users share one home for each name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NameHomes {
+    /// A member may run release 5. But other members may already know that it was upgraded.
+    Shared,
+    /// Each user has separate homes, but the shared homes may still have verdicts.
+    Moving,
+    PerUser,
 }
 
 /// The fields count actions from 0, and the messages count them from 1.
@@ -133,7 +147,23 @@ impl Transaction {
             BucketName::from_str(NAMES_BUCKET).expect("the name is valid").with_type(BucketType::OrderedStrict);
         // Without the hash, names such as `order/19` would all be in one group.
         let home = ObjectKey::new(bucket, format!("{:032x}", xxh3_128(name.as_bytes()))).expect("the key is short");
-        Ok(Transaction { name: Some(Name { home, holds_for, binds_failures: true }), ..self })
+        Ok(Transaction { name: Some(Name { home, other_home: None, holds_for, binds_failures: true }), ..self })
+    }
+
+    /// Keeps the [name](Transaction::named) apart from the names of other users.
+    pub fn of_user(mut self, user: &str, homes: NameHomes) -> Transaction {
+        if let Some(name) = &mut self.name {
+            let shared = name.home.clone();
+            let suffix = format!("/{:032x}", xxh3_128(user.as_bytes()));
+            let key = [&shared.key()[..], suffix.as_bytes()].concat();
+            let own = ObjectKey::new(shared.bucket().clone(), key).expect("the key is short");
+            (name.home, name.other_home) = match homes {
+                NameHomes::Shared => (shared, Some(own)),
+                NameHomes::Moving => (own, Some(shared)),
+                NameHomes::PerUser => (own, None),
+            };
+        }
+        self
     }
 
     /// After a failure, a request with another id may use the name again.
@@ -158,6 +188,18 @@ impl Transaction {
     /// The key that stores the decision.
     pub fn home(&self) -> &ObjectKey {
         self.name.as_ref().map_or(&self.parts[self.parts.len() - 1].key, |name| &name.home)
+    }
+
+    /// The key in which another member may have stored the verdict, during an upgrade.
+    pub fn other_home(&self) -> Option<&ObjectKey> {
+        self.name.as_ref()?.other_home.as_ref()
+    }
+
+    /// The time of the last restore into a bucket that this transaction writes.
+    pub fn last_restore(&self, settings: &Settings) -> Option<WallTime> {
+        let written = self.parts.iter().filter(|part| part.action.change.is_some());
+        let marks = written.filter_map(|part| settings.registers(part.key.bucket())?.get(AnySetting::RESTORED));
+        marks.filter_map(|mark| mark.text.as_deref()?.parse().ok().map(WallTime)).max()
     }
 
     /// The action on the home itself.

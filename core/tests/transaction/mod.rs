@@ -10,6 +10,7 @@ mod retries;
 mod steps;
 mod stretches;
 mod tables;
+mod users;
 
 use starling_core::ids::{NodeId, RequestId};
 use starling_core::strict::Attempt;

@@ -107,9 +107,26 @@ fn a_repetition_that_cannot_prepare_learns_its_outcome_from_the_home() {
     let order = increments().named("order 19", WINDOW).unwrap();
     let ask = |keys: &mut Keys, id| {
         let question = begin(keys, id, order.clone()).question_for_home().unwrap();
-        Answer::of_earlier_request(&keys.call(&question))
+        Answer::of_earlier_request(&keys.call(&question), None)
     };
     assert_eq!(ask(keys, 1), None);
     assert_eq!(run(keys, 2, order.clone()), Answer::Committed { repeated: false });
     assert_eq!(ask(keys, 3), Some(Answer::Committed { repeated: true }));
+}
+
+#[test]
+fn a_repetition_reports_no_commit_from_before_a_restore() {
+    for order in [increments(), named(increments())] {
+        let keys = &mut Keys::new([None; 3], None);
+        let mut send = |last_restore, nonce| {
+            let attempt = AttemptId { date: START, nonce };
+            let request =
+                Coordination::write(order.clone(), RequestId::dated(START, 1), Attempt::Retry, NodeId(1), attempt);
+            finish(keys, request.after_restore(Some(last_restore)))
+        };
+        assert_eq!(send(START, 1), Answer::Committed { repeated: false });
+        assert_eq!(send(START.before(ms(1)), 2), Answer::Committed { repeated: true });
+        assert_eq!(send(START, 3), Answer::CommittedBeforeRestore);
+        assert_eq!(keys.clone().recover(), Ok([Some(1), Some(1), None]));
+    }
 }

@@ -1,16 +1,21 @@
 //! Tracks the features that all members have. A node uses a new feature only once all members have it.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use starling_core::cut::Cut;
 use starling_core::strict::retry_window;
+use starling_core::transaction::NameHomes;
 use starling_proto::hello::Features;
 
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::runtime::lock;
 
 const INTERVAL: Duration = Duration::from_millis(200);
+/// How long a shared name can outlast its TTL. Other members learn of the last upgrade later, and a name stays in use
+/// while its requests can be retried.
+const SHARED_NAMES_MARGIN: Duration = Duration::from_secs(20 * 60);
 
 impl Config {
     /// The features that this node announces. With `allow_downgrade`, it withholds the features that would keep the
@@ -24,6 +29,18 @@ impl Config {
 impl Cluster {
     pub fn all_members_have(&self, features: Features) -> bool {
         self.common_features().is_some_and(|common| common.include(features))
+    }
+
+    /// Where the names of users' transactions are decided.
+    pub(crate) fn name_homes(&self) -> NameHomes {
+        let since_shared = lock(&self.upgrade.shared_names_seen).elapsed();
+        if !self.all_members_have(Features::NAMES_PER_USER) {
+            NameHomes::Shared
+        } else if since_shared < self.config.transaction_name_ttl + SHARED_NAMES_MARGIN {
+            NameHomes::Moving
+        } else {
+            NameHomes::PerUser
+        }
     }
 
     /// The features that this node announces now.
@@ -48,6 +65,9 @@ impl Cluster {
 
     async fn note_features(&self) {
         self.note_quorum_upgrade();
+        if !self.all_members_have(Features::NAMES_PER_USER) {
+            *lock(&self.upgrade.shared_names_seen) = Instant::now();
+        }
         let has_old_proposers = self.announced_features().flatten().any(|of| !of.include(Features::REQUEST_MEMORY));
         self.store.expire_requests(retry_window(self.config.reap_after), has_old_proposers);
         let common = self.common_features().filter(|common| common.0 != self.store.recorded_features());

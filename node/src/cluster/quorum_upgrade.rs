@@ -25,6 +25,8 @@ pub(super) struct UpgradeState {
     has_old_hints: AtomicBool,
     /// When this node last ran under the old rules. None once it holds no hint from that time.
     old_rules_seen: Mutex<Option<Instant>>,
+    /// When a member last lacked [`Features::NAMES_PER_USER`], or else when this node started.
+    pub(super) shared_names_seen: Mutex<Instant>,
 }
 
 impl UpgradeState {
@@ -35,6 +37,7 @@ impl UpgradeState {
             has_old_members: lacks(known(recorded), Features::PRIMARY_QUORUMS).into(),
             has_old_hints: may_hold_old_hints.into(),
             old_rules_seen: Mutex::new(may_hold_old_hints.then(Instant::now)),
+            shared_names_seen: Mutex::new(Instant::now()),
         }
     }
 

@@ -63,8 +63,9 @@ pub async fn transact(State(api): State<Arc<Api>>, Extension(who): Extension<Aut
         options: NoOptions {},
     };
     let node = &api.node;
+    let user = who.caller.name();
     let work = |request| async move {
-        match node.transactions.transact(request, asked).await {
+        match node.transactions.transact(request, user, asked).await {
             Ok(outcome) => Ok((outcome, Vec::new())),
             // The error can concern any key, including a key that the caller may not read.
             Err(error) => Err(HttpError::of_strict(node, without_read_results(error))),

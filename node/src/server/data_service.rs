@@ -403,7 +403,8 @@ impl DataService for Data {
             asked.actions.iter().filter_map(|action| Some((action.context.clone()?, action.key.clone()))).collect();
         let outcome = match self.node.coordinator.request(observation.trace(), context.deadline) {
             Ok(request) => {
-                self.node.transactions.transact(request, asked).instrument(self.span("transact", &context)).await
+                let transact = self.node.transactions.transact(request, self.caller.name(), asked);
+                transact.instrument(self.span("transact", &context)).await
             }
             Err(not_serving) => Err(not_serving.into()),
         };

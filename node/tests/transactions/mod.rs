@@ -181,7 +181,7 @@ async fn add_one_named(
     let actions = keys.iter().map(add).collect();
     let asked = TransactRequest { actions, request_id: new_id(), first_attempt: true, name, options: NoOptions {} };
     let request = node.coordinator.request(Trace::random(), deadline_in(limit)).unwrap();
-    node.transactions.transact(request, asked).await
+    node.transactions.transact(request, None, asked).await
 }
 
 fn new_id() -> RequestId {

@@ -3,9 +3,10 @@
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
 use starling_client::Client;
-use starling_tests::Cluster;
+use starling_tests::{Cluster, Starling};
 
 use super::{body, call, count, create_table, increment, item, post};
+use crate::ranges::cli::Cli;
 
 const ID: &str = "amz-sdk-invocation-id";
 const FIRST: (&str, &str) = ("amz-sdk-request", "attempt=1; max=3");
@@ -83,6 +84,25 @@ async fn a_cancelled_transaction_stays_cancelled_however_often_its_token_is_used
     call(&client, "UpdateItem", increment("jobs", "open")).await;
     transact("late", FIRST).await.expect_saying(400, "TransactionCanceledException");
     assert_eq!(count(&client, "jobs", "counter").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_reports_no_commit_that_a_restore_may_have_undone() {
+    let (cluster, client) = with_table(1).await;
+    let cli = Cli(Starling::of(&cluster));
+    let transact = async |token: &str| {
+        let request = json!({ "TransactItems": [{ "Update": add() }], "ClientRequestToken": token });
+        post(cluster.http(1), "TransactWriteItems", &request, &[]).await
+    };
+    call(&client, "UpdateItem", add()).await;
+    cli.run(0, "backup create ~/backups");
+    transact("undone").await.expect(200);
+    cli.run(0, "restore ~/backups --replace -y");
+    transact("undone").await.expect_saying(400, "IdempotentParameterMismatchException");
+    assert_eq!(count(&client, "jobs", "counter").await, 1);
+    transact("replayed").await.expect(200);
+    transact("replayed").await.expect(200);
+    assert_eq!(count(&client, "jobs", "counter").await, 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

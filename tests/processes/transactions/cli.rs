@@ -19,20 +19,23 @@ async fn the_cli_commits_all_actions_or_none_and_at_most_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_that_replaces_strict_keys_warns_that_names_stay_used() {
-    let (_cluster, cli) = Cli::with_nodes(1).await;
+async fn a_repetition_fails_if_a_restore_may_have_undone_its_commit() {
+    let (cluster, cli) = Cli::with_nodes(1).await;
     let target = cli.0.home().join("backups").display().to_string();
-    let warns = || cli.json(0, &format!("restore {target} --replace -y"))["notes"].to_string().contains("stay used");
     cli.json(0, "transact --add stock figs 5");
     cli.json(0, &format!("backup create {target}"));
-    cli.json(0, "transact --add stock figs 1");
-    assert!(!warns(), "the cluster has no names");
-    let sale = "transact --name sale --add stock figs -2";
-    cli.json(0, sale);
-    assert!(warns());
-    assert_eq!(cli.json(0, sale)["repeated"], true);
-    assert_eq!(cli.text(0, "strict get stock figs --raw"), "5");
-    assert!(!warns(), "no key was replaced");
+    // Each restore counts, and not only the first.
+    for name in ["monday", "tuesday"] {
+        let sale = format!("transact --name {name} --add stock figs -2");
+        cli.json(0, &sale);
+        assert_eq!(cli.json(0, &sale)["repeated"], true);
+        cli.json(0, &format!("restore {target} --replace -y"));
+        cli.refuses(4, &sale, "before a restore");
+        assert_eq!(cli.text(0, "strict get stock figs --raw"), "5");
+    }
+    let sale = r#"{"name": "monday", "actions": [{"action": "add", "bucket": "stock", "key": "figs", "by": -2}]}"#;
+    let refused = cluster.http(1).send("POST", "/v1/transact", &[], sale).await.expect_saying(409, "before a restore");
+    assert_eq!(refused.header("X-Starling-Error"), "request_forgotten");
 }
 
 fn check_failures(cli: &Cli) {

@@ -47,8 +47,9 @@ async fn all_reads_the_feed_and_a_backup_show_acknowledged_transactions_and_no_f
 async fn a_name_outlasts_the_restore_that_undoes_its_transaction(cli: &Cli, client: &Client, bucket: &Bucket) {
     let pay = |name: &str| transfer(client, bucket, 0, 1).name(name);
     pay("undone").await.unwrap();
-    cli.run(0, "restore ~/backups --replace -y");
-    assert!(pay("undone").await.unwrap().repeated);
+    cli.run(0, "restore ~/backups --replace -y --allow-partial");
+    let error = pay("undone").await.unwrap_err();
+    assert_eq!(error.code(), Some("request_forgotten"), "{error}");
     assert_eq!(balances(client, bucket, 2).await.unwrap(), [0, 0]);
     assert!(!pay("replayed").await.unwrap().repeated);
     assert_eq!(balances(client, bucket, 2).await.unwrap(), [-1, 1]);

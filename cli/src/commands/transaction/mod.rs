@@ -15,6 +15,7 @@ use starling_admin::names::Names;
 use starling_admin::transaction_json::{ParsedTransaction, parse_transaction};
 use starling_client::{Action, Error, FailureReason};
 use starling_core::ids::RequestId;
+use starling_core::name::BucketName;
 use starling_core::strict::Operation;
 use starling_core::transaction::Transaction;
 use starling_proto::strict::REQUEST_FORGOTTEN;
@@ -23,6 +24,7 @@ use starling_proto::transaction::{ActionKind, ActionRequest};
 use self::flags::ActionFlags;
 use crate::args::ordered::OrderedFlags;
 use crate::args::{Global, Timeout};
+use crate::commands::implied_type::{self, STRICT_TYPES};
 use crate::commands::put::{bounded, read_file};
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
@@ -56,7 +58,7 @@ pub struct TransactArgs {
     #[arg(long)]
     name: Option<String>,
     /// Retry a transaction whose outcome is unknown, with the id from its error and the same actions; an id identifies a
-    /// transaction only together with its keys, and only a name is cluster-wide
+    /// transaction only together with its keys, but a name holds for any keys
     #[arg(long, value_name = "ID")]
     request: Option<RequestId>,
     #[command(flatten)]
@@ -69,9 +71,16 @@ pub struct TransactArgs {
 }
 
 pub async fn run(args: TransactArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let asked = args.transaction()?;
+    let (asked, implied) = args.transaction()?;
     validate(&asked).map_err(Failure::usage)?;
     let session = Session::open(global, args.timeout.timeout).await?;
+    if args.request.is_none() {
+        let checked = implied_type::check(implied, STRICT_TYPES, global, &session).await;
+        checked.map_err(|failure| match args.file {
+            Some(_) => failure.hint(r#"give the action a "type": "ordered-strict", or "strict" for a separate bucket"#),
+            None => failure,
+        })?;
+    }
     let (report, trace) =
         traced(args.trace, &session, out, async |session| commit(&asked, args.request, session).await).await?;
     out.print(&Traced { report, trace })?;
@@ -79,32 +88,43 @@ pub async fn run(args: TransactArgs, global: &Global, out: &Out) -> Result<ExitC
 }
 
 impl TransactArgs {
-    fn transaction(&self) -> Result<ParsedTransaction, Failure> {
+    /// Also returns the buckets of the actions that name no type.
+    fn transaction(&self) -> Result<(ParsedTransaction, Vec<BucketName>), Failure> {
         let Some(path) = &self.file else {
-            return Ok(ParsedTransaction { name: self.name.clone(), actions: flags::actions(&self.actions)? });
+            let asked = ParsedTransaction { name: self.name.clone(), actions: flags::actions(&self.actions)? };
+            return Ok((asked, flags::implied_buckets(&self.actions.given)?));
         };
         if let Some(flag) = self.actions.given.first() {
             return Err(Failure::usage(format!("--{} cannot be used with --file", flag.name)));
         }
-        let ParsedTransaction { name, actions } = parse_file(path)?;
+        let (ParsedTransaction { name, actions }, implied) = parse_file(path)?;
         if name.is_some() && self.name.is_some() && name != self.name {
             return Err(Failure::usage("--name differs from the name in the file: leave one out"));
         }
-        Ok(ParsedTransaction { name: name.or_else(|| self.name.clone()), actions })
+        Ok((ParsedTransaction { name: name.or_else(|| self.name.clone()), actions }, implied))
     }
 }
 
-fn parse_file(path: &Path) -> Result<ParsedTransaction, Failure> {
+fn parse_file(path: &Path) -> Result<(ParsedTransaction, Vec<BucketName>), Failure> {
     let is_stdin = path == Path::new("-");
     let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
     let bytes = if is_stdin { bounded(io::stdin().lock(), &name)? } else { read_file(path)? };
     let parsed = match &bytes[..] {
         // Windows tools write these byte order marks.
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Err("the text is UTF-16: save it as UTF-8".to_owned()),
-        [0xef, 0xbb, 0xbf, json @ ..] => parse_transaction(json),
-        json => parse_transaction(json),
+        [0xef, 0xbb, 0xbf, json @ ..] => parse_json(json),
+        json => parse_json(json),
     };
     parsed.map_err(|why| Failure::usage(format!("{name}: {why}")))
+}
+
+fn parse_json(json: &[u8]) -> Result<(ParsedTransaction, Vec<BucketName>), String> {
+    let parsed = parse_transaction(json)?;
+    let written: serde_json::Value = serde_json::from_slice(json).unwrap_or_default();
+    let actions = parsed.actions.iter().zip(written["actions"].as_array().into_iter().flatten());
+    let implied = actions.filter(|(_, written)| written["type"].is_null());
+    let implied = implied.map(|(action, _)| action.key.bucket().clone()).collect();
+    Ok((parsed, implied))
 }
 
 /// The node checks these rules too, but its refusal would not have the exit code of wrong arguments.

@@ -244,6 +244,7 @@ impl World<'_> {
                 self.reference.check_nothing_done(number, identity)?;
             }
             Answer::Unknown | Answer::Refused(ClaimRefused::Forgotten) => {}
+            Answer::CommittedBeforeRestore => return Err("a commit is doubted without a restore".to_owned()),
             Answer::NameInUse { .. } | Answer::Refused(ClaimRefused::Reused) => {
                 return Err("a retry is taken for another transaction".to_owned());
             }

@@ -1,5 +1,6 @@
 //! Marks the buckets that hold copies from a restore or an import, for [`LinkCheck`](starling_core::region::LinkCheck). A mark
-//! is a hidden setting of the bucket. It follows the copies into other regions, and is never removed.
+//! is a hidden setting of the bucket. It follows the copies into other regions, and is never removed. Each restore
+//! renews the mark of a strict bucket or a table, because repetitions of transactions compare their commits with its time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,10 +29,11 @@ impl Regions {
     pub(crate) async fn mark_copied(&self, bucket: BucketName) -> Result<bool, ControlError> {
         let ring = self.cluster.serving_ring().map_err(|not| internal(not.reason))?;
         let is_linked = ring.mesh().buckets.include(&bucket);
-        if self.cluster.store.settings().restored_buckets().any(|marked| *marked == bucket) {
+        let is_marked = self.cluster.store.settings().restored_buckets().any(|marked| *marked == bucket);
+        if is_marked && !bucket.properties().uses_paxos() {
             return Ok(is_linked);
         }
-        let now = self.cluster.store.wall();
+        let now = self.cluster.expiry_time().now;
         let changes = Changes::from([(AnySetting::RESTORED.to_owned(), Some(now.0.to_string()))]);
         match self.cluster.store.change(move |store| store.set(&bucket, &changes, now)).await {
             Ok(_) => Ok(is_linked),

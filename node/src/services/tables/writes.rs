@@ -17,6 +17,9 @@ use super::patience::{Patience, outcome_unknown, translate};
 use super::reads::{READS_AT_ONCE, item_of};
 use super::{TableCall, Tables};
 
+const BEFORE_RESTORE: &str = "This transaction has committed before a restore, which may have undone its writes. Read the \
+                              items, and use a new ClientRequestToken if the writes are gone";
+
 impl Tables {
     pub(super) async fn write(
         &self,
@@ -103,7 +106,8 @@ impl Tables {
             let sent_as = attempt_after(is_in_doubt).max(identity.attempt_of_transaction());
             self.transactions.run(request, transaction.clone(), id, sent_as)
         };
-        match time.retry_write(run).await.map_err(|error| self.blame_home(error, transaction.home(), time))? {
+        let outcome = time.retry_write(run).await.map_err(|error| self.blame_home(error, transaction.home(), time))?;
+        match outcome.map_err(|_| Error::new(ErrorKind::IdempotentParameterMismatch, BEFORE_RESTORE))? {
             TransactOutcome::Committed { .. } => Ok(writes.respond_to_commit(results)),
             TransactOutcome::Failed(failure) => {
                 let keys = writes.keys_to_explain(failure);

@@ -13,7 +13,8 @@ use starling_core::report::Refusal;
 use starling_core::strict::{Attempt, Register};
 use starling_core::transaction::{Answer, AttemptId, Coordination, Ending, Reply, Transaction};
 use starling_proto::control::NodeStanding;
-use starling_proto::data::RequestError;
+use starling_proto::data::{Effect, RequestError};
+use starling_proto::strict::REQUEST_FORGOTTEN;
 use starling_proto::transaction::{TransactOutcome, TransactRequest};
 use tokio::sync::oneshot;
 
@@ -28,27 +29,43 @@ const MAX_SERIAL_RECOVERIES: usize = 2;
 /// holds its keys meanwhile.
 const PARALLEL_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A repetition has found a commit that is older than the last restore of one of its buckets.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this transaction has committed before a restore, which may have undone its writes, and this repetition has written \
+     nothing: read the keys, and send a new transaction under a new name or id if the writes are gone"
+)]
+pub(crate) struct CommittedBeforeRestore;
+
+/// Like a forgotten request, the commit may be in effect or not, and no retry can tell.
+impl From<CommittedBeforeRestore> for RequestError {
+    fn from(error: CommittedBeforeRestore) -> RequestError {
+        RequestError::other(REQUEST_FORGOTTEN, Effect::OutcomeUnknown, error.to_string())
+    }
+}
+
 impl Transactions {
-    /// Carries out a client's transaction. Call [`Transactions::authorize`] first.
+    /// Carries out a client's transaction. Each `user` has separate names. Call [`Transactions::authorize`] first.
     ///
     /// # Errors
     /// Unless the error says that the outcome is unknown, this call has changed nothing.
     pub async fn transact(
         self: &Arc<Self>,
         request: Request,
+        user: Option<&str>,
         asked: TransactRequest,
     ) -> Result<TransactOutcome, RequestError> {
         let id = asked.request_id;
         let sent_as = if asked.first_attempt || id.date().is_none() { Attempt::First } else { Attempt::Retry };
         let is_named = asked.name.is_some();
         let dated = self.check_date(&asked);
-        let transaction = self.validate(&request, asked)?;
-        let Err(misdated) = dated else { return self.run(request, transaction, id, sent_as).await };
+        let transaction = self.validate(&request, user, asked)?;
+        let Err(misdated) = dated else { return Ok(self.run(request, transaction, id, sent_as).await??) };
         // The verdict of a named transaction is valid even if the request is too old.
-        let home = if is_named { self.read_home(&request, transaction.home()).await? } else { Object::default() };
-        let verdict = Register::named_verdict(&home, transaction.digest());
-        match verdict.as_ref().and_then(Answer::of_earlier_request) {
+        let answer = if is_named { self.read_verdict(&request, &transaction).await? } else { None };
+        match answer {
             Some(Answer::Committed { repeated }) => Ok(TransactOutcome::Committed { repeated }),
+            Some(Answer::CommittedBeforeRestore) => Err(CommittedBeforeRestore.into()),
             Some(Answer::Failed(failure)) => Ok(TransactOutcome::Failed(failure)),
             Some(Answer::NameInUse { has_committed }) => Ok(TransactOutcome::NameInUse { has_committed }),
             Some(_) | None => Err(misdated),
@@ -62,7 +79,7 @@ impl Transactions {
         transaction: Transaction,
         id: RequestId,
         sent_as: Attempt,
-    ) -> Result<TransactOutcome, RequestError> {
+    ) -> Result<Result<TransactOutcome, CommittedBeforeRestore>, RequestError> {
         // If the home does not answer a commit, the intents block their keys until the home returns. A named transaction's
         // home is unrelated to its keys, so it is always read: a node that has just failed still looks alive.
         let home = transaction.home();
@@ -73,24 +90,27 @@ impl Transactions {
         }
         let (admitted, quorum) =
             (self.admission.admit(transaction.size())?, majority(&request.ring, transaction.home()));
-        let coordination = Coordination::write(transaction, id, sent_as, self.cluster.id(), self.first_attempt());
+        let last_restore = transaction.last_restore(&self.cluster.store.settings());
+        let coordination = Coordination::write(transaction, id, sent_as, self.cluster.id(), self.first_attempt())
+            .after_restore(last_restore);
         let question = coordination.question_for_home();
         let (mut answer, error) = self.coordinate(request.clone(), coordination, admitted).await;
         if let Some(question) = question.filter(|_| answer == Answer::NothingDone)
             && let Ok(reply) = self.coordinator.take_step(&request, question).await
         {
-            answer = Answer::of_earlier_request(&reply).unwrap_or(answer);
+            answer = Answer::of_earlier_request(&reply, last_restore).unwrap_or(answer);
         }
         match (answer, error) {
             (Answer::Committed { repeated }, _) => {
                 self.counters.transactions_committed.add(u64::from(!repeated));
-                Ok(TransactOutcome::Committed { repeated })
+                Ok(Ok(TransactOutcome::Committed { repeated }))
             }
+            (Answer::CommittedBeforeRestore, _) => Ok(Err(CommittedBeforeRestore)),
             (Answer::Failed(failure), _) => {
                 self.counters.transactions_failed.add(1);
-                Ok(TransactOutcome::Failed(failure))
+                Ok(Ok(TransactOutcome::Failed(failure)))
             }
-            (Answer::NameInUse { has_committed }, _) => Ok(TransactOutcome::NameInUse { has_committed }),
+            (Answer::NameInUse { has_committed }, _) => Ok(Ok(TransactOutcome::NameInUse { has_committed })),
             (Answer::Refused(refused), _) => Err(self.coordinator.claim_error(refused, id)),
             (Answer::NothingDone | Answer::Values(_), error) => Err(nothing_done(error)),
             (Answer::Unknown, unknown @ RequestError::WriteOutcomeUnknown { .. }) => Err(unknown),
@@ -100,6 +120,29 @@ impl Transactions {
                 replicas: without_read_results(error).replicas().to_vec(),
             }),
         }
+    }
+
+    /// The answer for a named transaction, if one of its homes has a verdict.
+    async fn read_verdict(&self, request: &Request, transaction: &Transaction) -> Result<Option<Answer>, RequestError> {
+        let last_restore = transaction.last_restore(&self.cluster.store.settings());
+        for home in [transaction.home()].into_iter().chain(transaction.other_home()) {
+            let home = self.read_home(request, home).await?;
+            if let Some(verdict) = Register::named_verdict(&home, transaction.digest()) {
+                return Ok(Answer::of_earlier_request(&verdict, last_restore));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The ending of a request whose name another member has decided in its other home.
+    async fn read_other_home(
+        &self,
+        request: &Request,
+        coordination: &Coordination,
+    ) -> Result<Option<Ending>, RequestError> {
+        let Some(home) = coordination.home_to_read() else { return Ok(None) };
+        let home = self.read_home(request, home).boxed().await?;
+        Ok(coordination.after_other_home(&home, self.cluster.expiry_time().now))
     }
 
     async fn read_home(&self, request: &Request, home: &ObjectKey) -> Result<Object, RequestError> {
@@ -163,6 +206,11 @@ impl Transactions {
                 && let Err(has_left) = self.cluster.serving_ring()
             {
                 return (coordination.give_up_unsent(), has_left.into());
+            }
+            match self.read_other_home(request, &coordination).await {
+                Ok(None) => {}
+                Ok(Some(ending)) => return (ending, error),
+                Err(unread) => return (coordination.give_up_unsent(), unread),
             }
             let calls = coordination.calls();
             let may_wait = calls.last().is_some_and(|call| call.may_wait);

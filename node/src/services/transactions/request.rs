@@ -28,7 +28,7 @@ impl Transactions {
         actions: &[ActionRequest],
         name: Option<&str>,
     ) -> Result<(), Denied> {
-        // Otherwise a user who may only read could use up names.
+        // A name is a stored key, which a user who may only read must not create.
         let checks_need_write = name.is_some() && actions.iter().all(|action| action.kind == ActionKind::Check);
         for action in actions {
             let bucket = action.key.bucket();
@@ -42,7 +42,12 @@ impl Transactions {
         Ok(())
     }
 
-    pub(super) fn validate(&self, request: &Request, asked: TransactRequest) -> Result<Transaction, RequestError> {
+    pub(super) fn validate(
+        &self,
+        request: &Request,
+        user: Option<&str>,
+        asked: TransactRequest,
+    ) -> Result<Transaction, RequestError> {
         check_keys(asked.actions.iter().map(|action| &action.key)).map_err(invalid)?;
         let numbered = |(action, number)| {
             self.validate_action(request, asked.request_id, action).map_err(|error| match error {
@@ -54,10 +59,12 @@ impl Transactions {
         let transaction = Transaction::new(actions).map_err(invalid)?;
         // A hot home can tell a retry from a new request only by the date in its id.
         let of_undated_id = asked.request_id.date().is_none().then(|| format!("$request {}", asked.request_id));
-        match &asked.name.or(of_undated_id) {
-            Some(name) => transaction.named(name, self.cluster.config.transaction_name_ttl).map_err(invalid),
-            None => Ok(transaction),
-        }
+        let Some(name) = asked.name.or(of_undated_id) else { return Ok(transaction) };
+        let named = transaction.named(&name, self.cluster.config.transaction_name_ttl).map_err(invalid)?;
+        Ok(match user {
+            Some(user) => named.of_user(user, self.cluster.name_homes()),
+            None => named,
+        })
     }
 
     /// The home would refuse this request too. But if this node's clock is years ahead, the home would then keep the abort
