@@ -48,7 +48,7 @@ impl Action {
     /// Like [`Bucket::put_json`]. A value that JSON cannot hold is reported when the transaction is sent.
     pub fn put_json(bucket: &Bucket, key: impl Into<Bytes>, value: &(impl Serialize + ?Sized)) -> Action {
         match encode(value) {
-            Ok(json) => Action::put(bucket, key, json).metadata(json_metadata()),
+            Ok(json) => Action::put(bucket, key, json).with_metadata(json_metadata()),
             Err(error) => Action::invalid(error),
         }
     }
@@ -83,6 +83,12 @@ pub(crate) fn with_json_type_of(earlier: Option<&Metadata>, given: Metadata) -> 
         return given;
     }
     Metadata::new(given.fields().chain([(CONTENT_TYPE, JSON)])).unwrap_or(given.clone())
+}
+
+/// Whether the media type is `application/json`, or a type such as `application/ld+json`.
+pub(crate) fn is_json_type(content_type: &str) -> bool {
+    let essence = content_type.split(';').next().unwrap_or_default().trim_end();
+    essence.rsplit(['/', '+']).next() == Some("json")
 }
 
 fn json_metadata() -> Metadata {

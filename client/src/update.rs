@@ -1,13 +1,15 @@
 //! Read-modify-write of plain and strict keys.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use starling_core::backoff::Backoff;
-use starling_core::metadata::{CONTENT_ENCODING, CONTENT_TYPE};
+use starling_core::metadata::{CONTENT_ENCODING, CONTENT_TYPE, INDEX_PREFIX, LINK};
 use starling_proto::deadline_in;
 
 use crate::error::invalid;
+use crate::json::is_json_type;
 use crate::{Bucket, ClientError, Error, ErrorKind, Fetched, Metadata, Stored};
 
 /// The pauses after the conflicts of an update.
@@ -40,7 +42,7 @@ impl Bucket {
     /// Like [`Bucket::update`], but `change` gets the whole read, and its result replaces all siblings.
     ///
     /// The new value has the latest expiry time of the siblings, and the content type and encoding of the newest sibling.
-    /// The other metadata fields are merged, and the newest value of each field wins.
+    /// It has the links and the index entries of all siblings. Of each other metadata field, the newest value wins.
     ///
     /// # Errors
     /// As for [`Bucket::update`], except that siblings are not an error.
@@ -52,7 +54,7 @@ impl Bucket {
         self.read_modify_write(key.into(), Metadata::default(), move |read| Ok(change(read).into())).await
     }
 
-    /// The fields of `added` replace those of the old value.
+    /// `added` is as for [`merged_metadata`].
     pub(crate) async fn read_modify_write(
         &self,
         key: Bytes,
@@ -78,12 +80,29 @@ impl Bucket {
     }
 }
 
-fn merged_metadata(read: &Fetched, added: &Metadata) -> Result<Metadata, ClientError> {
+/// The metadata of a value that replaces `read`. The fields of `added` win, but one JSON type does not replace another.
+pub(crate) fn merged_metadata(read: &Fetched, added: &Metadata) -> Result<Metadata, ClientError> {
     let siblings = read.siblings().iter().enumerate();
     let mut oldest_first: Vec<_> = siblings.map(|(index, sibling)| (sibling.stamp, read.metadata(index))).collect();
     oldest_first.sort_by_key(|(stamp, _)| *stamp);
     let (_, newest) = oldest_first.pop().unwrap_or_default();
     let older = oldest_first.iter().flat_map(|(_, metadata)| metadata.fields());
     let inherited = older.filter(|(name, _)| !matches!(*name, CONTENT_TYPE | CONTENT_ENCODING));
-    Metadata::new(inherited.chain(newest.fields()).chain(added.fields())).map_err(invalid)
+    let mut fields: BTreeMap<&str, String> = BTreeMap::new();
+    for (name, text) in inherited.chain(newest.fields()) {
+        let earlier = fields.get(name).filter(|_| name == LINK || name.starts_with(INDEX_PREFIX));
+        let merged = earlier.map_or_else(|| text.to_owned(), |earlier| union(earlier, text));
+        fields.insert(name, merged);
+    }
+    let keeps_type = is_json_type(newest.content_type()) && is_json_type(added.content_type());
+    let added = added.fields().filter(|(name, _)| !keeps_type || *name != CONTENT_TYPE);
+    fields.extend(added.map(|(name, text)| (name, text.to_owned())));
+    Metadata::new(fields).map_err(invalid)
+}
+
+/// A query finds a key by the terms of all its siblings, so the merged value needs the items of both lists.
+fn union(earlier: &str, later: &str) -> String {
+    let items = || earlier.split(", ");
+    let new = later.split(", ").filter(|item| !items().any(|known| known == *item));
+    items().chain(new).collect::<Vec<_>>().join(", ")
 }

@@ -20,7 +20,7 @@ export const PREVIEW_BYTES = 64 * 1024;
 
 /** The start of a request id that continues with its date. */
 const DATED = "57a1d0c5";
-const STORED_HEADER = /^(content-type|content-encoding|link|x-riak-meta-.*|x-riak-index-.*)$/;
+const STORED_HEADER = /^(content-type|content-encoding|link|x-riak-meta-.*|x-riak-index-.*|x-starling-field-.*)$/;
 
 export const objectUrl = ({ type, bucket, key }, parameters) => url("v1/object", { type, bucket, key, ...parameters });
 

@@ -75,13 +75,13 @@ function factsOf(target, sibling, siblings, name) {
     download: "value",
     "aria-label": `Download ${name}`,
   };
-  const metadata = [...headers].filter(([header]) => /^x-riak-(meta|index)-/.test(header));
+  const metadata = [...headers].filter(([header]) => /^x-(riak-meta|riak-index|starling-field)-/.test(header));
   return [
     ["Written", time("last-modified")],
     ["Expires", time("x-starling-expires-at")],
     ["Type", text("content-type")],
     ["Encoding", text("content-encoding")],
     ["Size", [`${sibling.size === null ? "unknown" : size(sibling.size)} · `, html("a", download, "Download")]],
-    ...metadata.map(([header]) => [header.replace(/^x-riak-(meta-)?/, ""), text(header)]),
+    ...metadata.map(([header]) => [header.replace(/^x-(riak-(meta-)?|starling-field-)/, ""), text(header)]),
   ];
 }

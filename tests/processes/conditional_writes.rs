@@ -269,10 +269,16 @@ async fn concurrent_updates_of_a_plain_key_all_count() {
 async fn an_update_replaces_siblings_only_if_its_function_gets_all_of_them() {
     let cluster = start_patient(1).await;
     let bucket = cluster.patient_client().await.bucket("b").unwrap();
-    let older = Metadata::new([("content-type", "text/csv"), ("meta-a", "1"), ("meta-b", "1")]).unwrap();
+    let older = Metadata::new([
+        ("content-type", "text/csv"),
+        ("index-city_bin", "Bern, Chur"),
+        ("meta-a", "1"),
+        ("meta-b", "1"),
+    ])
+    .unwrap();
     bucket.put("k", "figs").metadata(older).ttl(Duration::from_secs(7200)).await.unwrap();
     let expires = bucket.get("k").await.unwrap().expires(0);
-    let newer = Metadata::new([("meta-b", "2")]).unwrap();
+    let newer = Metadata::new([("index-city_bin", "Chur, Zug"), ("meta-b", "2")]).unwrap();
     bucket.put("k", "milk").metadata(newer).ttl(Duration::from_secs(3600)).await.unwrap();
     assert_eq!(bucket.update("k", |_| "tea").await.unwrap_err().kind(), ErrorKind::UnresolvedSiblings);
 
@@ -280,6 +286,7 @@ async fn an_update_replaces_siblings_only_if_its_function_gets_all_of_them() {
     bucket.update("k", |old| old.unwrap().to_ascii_uppercase()).await.unwrap();
     let read = bucket.get("k").await.unwrap();
     assert_eq!(texts(&read), ["FIGS,MILK"]);
-    assert_eq!(read.metadata(0), Metadata::new([("meta-a", "1"), ("meta-b", "2")]).unwrap());
+    let merged = [("index-city_bin", "Bern, Chur, Zug"), ("meta-a", "1"), ("meta-b", "2")];
+    assert_eq!(read.metadata(0), Metadata::new(merged).unwrap());
     assert_eq!(read.expires(0), expires);
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use starling_core::name::ObjectKey;
 use starling_core::object::Value;
 use starling_core::strict::Version;
 use starling_proto::data::Ttl;
@@ -11,13 +12,20 @@ use starling_proto::transaction::{ActionKind, ActionRequest};
 use crate::client::object_key;
 use crate::error::invalid;
 use crate::json::with_json_type_of;
-use crate::{Bucket, ClientError, Context, Metadata};
+use crate::update::merged_metadata;
+use crate::{Bucket, ClientError, Context, Fetched, Metadata};
 
 /// An action on a key of a `strict` or `ordered-strict` bucket. All its conditions must hold. An invalid key, or an option
 /// that does not suit the action, is reported when the transaction is sent.
 #[derive(Clone)]
 #[must_use = "an action does nothing until it is added to a transaction"]
-pub struct Action(Result<ActionRequest, ClientError>);
+pub struct Action {
+    request: Result<ActionRequest, ClientError>,
+    /// Whether the caller has chosen the metadata, so that the action keeps none from a read.
+    has_own_metadata: bool,
+    /// The same for the TTL.
+    has_own_ttl: bool,
+}
 
 impl Action {
     pub fn put(bucket: &Bucket, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Action {
@@ -71,13 +79,8 @@ impl Action {
     }
 
     /// See [`Put::metadata`](crate::Put::metadata).
-    pub fn metadata(mut self, metadata: Metadata) -> Action {
-        let Some(ActionKind::Set(value @ Value::Live(_))) = self.kind() else {
-            return self.refuse("metadata needs a put");
-        };
-        let metadata = with_json_type_of(value.metadata(), metadata);
-        *value = Value::new(value.bytes().cloned().unwrap_or_default(), None, metadata);
-        self
+    pub fn metadata(self, metadata: Metadata) -> Action {
+        Action { has_own_metadata: true, ..self.with_metadata(metadata) }
     }
 
     /// See [`Put::ttl`](crate::Put::ttl) and [`Add::ttl`](crate::Add::ttl).
@@ -95,39 +98,73 @@ impl Action {
         self.with_ttl(Ttl::Never)
     }
 
+    /// Uses the bucket's default TTL, even for a key that [`Client::transact_with`](crate::Client::transact_with) has read.
+    pub fn default_ttl(self) -> Action {
+        self.with_ttl(Ttl::BucketDefault)
+    }
+
+    pub(crate) fn with_metadata(mut self, metadata: Metadata) -> Action {
+        let Some(ActionKind::Set(value @ Value::Live(_))) = self.kind() else {
+            return self.refuse("metadata needs a put");
+        };
+        let metadata = with_json_type_of(value.metadata(), metadata);
+        *value = Value::new(value.bytes().cloned().unwrap_or_default(), None, metadata);
+        self
+    }
+
     pub(crate) fn invalid(error: ClientError) -> Action {
-        Action(Err(error))
+        Action::of(Err(error))
     }
 
     pub(super) fn into_request(self) -> Result<ActionRequest, ClientError> {
-        self.0
+        self.request
+    }
+
+    /// Like [`Action::into_request`], but a put of one of the `keys` keeps what the caller has not chosen.
+    pub(super) fn into_update(self, keys: &[ObjectKey], reads: &[Fetched]) -> Result<ActionRequest, ClientError> {
+        let mut action = self.request?;
+        let found = keys.iter().zip(reads).find(|(key, read)| **key == action.key && read.is_found());
+        if let (Some((_, read)), ActionKind::Set(value @ Value::Live(_))) = (found, &mut action.kind) {
+            if !self.has_own_metadata {
+                let metadata = merged_metadata(read, &value.metadata().cloned().unwrap_or_default())?;
+                *value = Value::new(value.bytes().cloned().unwrap_or_default(), None, metadata);
+            }
+            if !self.has_own_ttl {
+                action.ttl = Ttl::Keep;
+            }
+        }
+        Ok(action)
+    }
+
+    fn of(request: Result<ActionRequest, ClientError>) -> Action {
+        Action { request, has_own_metadata: false, has_own_ttl: false }
     }
 
     fn new(bucket: &Bucket, key: Bytes, kind: ActionKind) -> Action {
-        Action(object_key(&bucket.name, key).map(|key| ActionRequest::new(key, kind)))
+        Action::of(object_key(&bucket.name, key).map(|key| ActionRequest::new(key, kind)))
     }
 
     fn with_ttl(mut self, ttl: Ttl) -> Action {
         if matches!(self.kind(), Some(ActionKind::Check | ActionKind::Set(Value::Tombstone))) {
             return self.refuse("a TTL needs a put or an addition");
         }
-        self.with(|action| action.ttl = ttl)
+        Action { has_own_ttl: true, ..self.with(|action| action.ttl = ttl) }
     }
 
     fn with(mut self, change: impl FnOnce(&mut ActionRequest)) -> Action {
-        if let Ok(action) = &mut self.0 {
+        if let Ok(action) = &mut self.request {
             change(action);
         }
         self
     }
 
     fn kind(&mut self) -> Option<&mut ActionKind> {
-        self.0.as_mut().ok().map(|action| &mut action.kind)
+        self.request.as_mut().ok().map(|action| &mut action.kind)
     }
 
     /// Keeps an earlier error.
     fn refuse(self, reason: &str) -> Action {
-        Action(self.0.and(Err(invalid(reason))))
+        Action::of(self.request.and(Err(invalid(reason))))
     }
 }
 
@@ -135,6 +172,6 @@ impl Action {
 #[doc(hidden)]
 impl From<ActionRequest> for Action {
     fn from(action: ActionRequest) -> Action {
-        Action(Ok(action))
+        Action { request: Ok(action), has_own_metadata: true, has_own_ttl: true }
     }
 }

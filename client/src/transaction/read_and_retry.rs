@@ -17,6 +17,9 @@ impl Client {
     /// Reads the keys at one instant, and calls `decide` with their values and an empty list of actions. Commits the actions
     /// if none of these keys has changed, and otherwise starts again. Returns the result of the last call of `decide`.
     ///
+    /// A put of a key that was read keeps the key's expiry time and metadata, as [`Bucket::update`] does. A TTL of the put
+    /// replaces the expiry time, and [`Action::metadata`] replaces all metadata.
+    ///
     /// Nothing is written if `decide` fails or adds no action. The keys that were read count towards the limit of keys.
     /// The client's timeout is for all rounds together, but cannot interrupt `decide`.
     ///
@@ -66,7 +69,8 @@ async fn read_and_retry<T>(
         if actions.is_empty() {
             return Ok(result);
         }
-        let mut actions = actions.into_iter().map(Action::into_request).collect::<Result<Vec<_>, _>>()?;
+        let updates = actions.into_iter().map(|action| action.into_update(&keys, &read));
+        let mut actions = updates.collect::<Result<Vec<_>, _>>()?;
         require_unchanged(&mut actions, &keys, &read);
         let transaction = client.transaction().actions(actions.iter().cloned().map(Action::from));
         let Err(error) = transaction.timeout(time_left()).await else { return Ok(result) };

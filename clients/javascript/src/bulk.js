@@ -224,7 +224,7 @@ function writtenOf(result) {
  * @param {number | string | undefined} ttl
  */
 export function valueFields({ body, headers }, ttl) {
-  const fields = Object.entries(headers).map(([header, text]) => [header.replace(/^x-riak-/, ""), text]);
+  const fields = Object.entries(headers).map(([name, text]) => [name.replace(/^x-(riak|starling-field)-/, ""), text]);
   return { value: blobOf(body), ttl: secondsOf(ttl)?.toString(), metadata: Object.fromEntries(fields) };
 }
 

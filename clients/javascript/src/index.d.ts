@@ -170,7 +170,8 @@ export interface Bucket {
    * Makes the bucket last-write-wins, and sets its default TTL in milliseconds. Without `ttl`, the TTL is left alone.
    *
    * An application can call this at each start. If nothing changes, any permission on the bucket is enough. The
-   * default `timeout` is 30 seconds. A plain and an ordered bucket of the same name share their sibling mode.
+   * default `timeout` is 30 seconds. A plain and an ordered bucket of the same name share their sibling mode,
+   * so the call fails if the other one has keys.
    */
   ensureOverwriting(options?: { ttl?: number; timeout?: number }): Promise<void>;
   /** The keys in the order of their bytes, as strings if they are UTF-8. Each page has a deadline of its own. */
@@ -284,7 +285,7 @@ export interface Transaction extends Actions {
 /** Unlike a name, an `idempotencyKey` identifies a transaction only together with the transaction's keys. */
 export interface TransactionOptions extends OperationOptions {
   /**
-   * 1 to 256 bytes, unique in the cluster. For `transaction_name_ttl`, the same name with the same actions gets the
+   * 1 to 256 bytes, unique for this user. For `transaction_name_ttl`, the same name with the same actions gets the
    * first outcome again, even a failure. Other actions throw {@link NameInUse}.
    */
   name?: string | undefined;
@@ -841,7 +842,10 @@ export class OutcomeUnknown extends StarlingError {
   constructor(message: string, idempotencyKey: string);
   readonly idempotencyKey: string;
 }
-/** The key no longer knows whether it has applied this write. Read the key, because no retry can tell. */
+/**
+ * The key no longer knows whether it has applied this write, or a restore may have undone this transaction. Read the
+ * key, because no retry can tell.
+ */
 export class RequestForgotten extends OutcomeUnknown {}
 /**
  * A conditional write is stored, but a concurrent write may have won. Read the key, and resolve its siblings.

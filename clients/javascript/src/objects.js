@@ -8,6 +8,8 @@ import { withCompleteness } from "./listing.js";
 
 export const CONTEXT = "x-riak-vclock";
 export const METADATA_PREFIX = "x-riak-meta-";
+/** Only native clients store fields with other names. */
+export const FIELD_PREFIX = "x-starling-field-";
 export const BAD_ENCODING = "the value does not match its Content-Encoding: check any proxy, or delete the key";
 
 const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -17,10 +19,10 @@ const LINK_TO_BUCKET = /^<[^>]*>; rel="up"(, |$)/;
 
 class Sibling {
   #json;
-  #riakHeaders;
+  #keptHeaders;
 
-  /** @type {(sibling: any) => [string, string][]} The links and the index entries, which an update writes back. */
-  static riakHeadersOf = (sibling) => sibling.#riakHeaders;
+  /** @type {(sibling: any) => [string, string][]} The links, index entries and native fields, for an update. */
+  static keptHeadersOf = (sibling) => sibling.#keptHeaders;
 
   constructor(headers, { value, contentEncoding }) {
     const fields = Object.entries(headers).filter(([name]) => name.startsWith(METADATA_PREFIX));
@@ -30,9 +32,9 @@ class Sibling {
     this.metadata = Object.fromEntries(fields.map(([name, text]) => [name.slice(METADATA_PREFIX.length), text]));
     this.lastModified = new Date(headers["last-modified"]);
     this.expiresAt = expiryOf(headers);
-    this.#riakHeaders = Object.entries(headers).filter(([name]) => name.startsWith("x-riak-index-"));
+    this.#keptHeaders = Object.entries(headers).filter(([name]) => /^x-(riak-index|starling-field)-/.test(name));
     const links = headers.link?.replace(LINK_TO_BUCKET, "");
-    if (links) this.#riakHeaders.push(["link", links]);
+    if (links) this.#keptHeaders.push(["link", links]);
     if (!this.contentType || Number.isNaN(this.lastModified.getTime())) {
       throw new Misunderstood("a value has lost its Content-Type or its Last-Modified");
     }
@@ -47,7 +49,10 @@ class Sibling {
   }
 }
 
-export const { riakHeadersOf } = Sibling;
+export const { keptHeadersOf } = Sibling;
+
+/** @param {string} field */
+const headerOf = (field) => (/^(meta|index)-/.test(field) ? "x-riak-" : FIELD_PREFIX) + field;
 
 class Fetched {
   #resolve;
@@ -138,7 +143,7 @@ export async function fetchedOfJson(entries, context, resolve) {
     const stored = bytesOf(keyOf(entry?.value));
     const { "content-type": type, "content-encoding": contentEncoding, link, ...fields } = entry.metadata ?? {};
     const headers = {
-      ...Object.fromEntries(Object.entries(fields).map(([name, text]) => [`x-riak-${name}`, text])),
+      ...Object.fromEntries(Object.entries(fields).map(([name, text]) => [headerOf(name), text])),
       "content-type": type ?? "application/octet-stream",
       link,
       // A single read shows no milliseconds.

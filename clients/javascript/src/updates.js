@@ -2,7 +2,7 @@
 
 import { valueHeaders } from "./arguments.js";
 import { encodeJson, isJson } from "./json.js";
-import { riakHeadersOf, valueBytes } from "./objects.js";
+import { FIELD_PREFIX, keptHeadersOf, valueBytes } from "./objects.js";
 
 /** @typedef {import("./index.js").Sibling} Sibling */
 
@@ -25,18 +25,18 @@ export function updated(read, value, given) {
     contentEncoding: given.contentEncoding ?? (Buffer.compare(body, old) === 0 ? last.contentEncoding : undefined),
     metadata: given.metadata ?? Object.fromEntries(siblings.flatMap(({ metadata }) => Object.entries(metadata))),
   });
-  return { body, headers: { ...mergedRiakHeaders(siblings), ...headers } };
+  return { body, headers: { ...mergedHeaders(siblings), ...headers } };
 }
 
 /**
  * Takes the union of each list, because a query finds a key by the terms of all its siblings.
  * @param {Sibling[]} siblings
  */
-function mergedRiakHeaders(siblings) {
+function mergedHeaders(siblings) {
   /** @type {Map<string, string[]>} */
   const lists = new Map();
-  for (const [name, text] of siblings.flatMap(riakHeadersOf)) {
-    const earlier = lists.get(name) ?? [];
+  for (const [name, text] of siblings.flatMap(keptHeadersOf)) {
+    const earlier = name.startsWith(FIELD_PREFIX) ? [] : (lists.get(name) ?? []);
     lists.set(name, [...earlier, ...text.split(", ").filter((item) => !earlier.includes(item))]);
   }
   return Object.fromEntries(Array.from(lists, ([name, items]) => [name, items.join(", ")]));

@@ -15,6 +15,7 @@ const DESCRIBED = {
   "x-riak-meta-shop": "north",
   "x-riak-index-city_bin": "Bern, 47.37,8.54",
   "x-riak-index-age_int": "41",
+  "x-starling-field-schema": "2, 2",
 };
 
 async function store(path) {

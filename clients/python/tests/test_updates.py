@@ -16,6 +16,7 @@ DESCRIBED = {
     "x-riak-meta-shop": "north",
     "x-riak-index-city_bin": "Bern, 47.37,8.54",
     "x-riak-index-age_int": "41",
+    "x-starling-field-schema": "2, 2",
 }
 
 

@@ -308,7 +308,7 @@ impl Register {
                 let bounds = min.unwrap_or(i64::MIN)..=max.unwrap_or(i64::MAX);
                 let sum = self.number().ok_or(Outcome::NotANumber)?.checked_add(*by);
                 let sum = sum.filter(|sum| bounds.contains(sum)).ok_or(Outcome::OutOfBounds)?;
-                return Ok((text_value("text/plain", sum.to_string(), self.expiry_or(until)), Some(sum)));
+                return Ok((self.value_of_sum(sum, until), Some(sum)));
             }
             Operation::Acquire { .. } if self.is_locked() => return Err(Outcome::LockHeld),
             Operation::Acquire { holder, duration } => {
@@ -323,6 +323,14 @@ impl Register {
 
     fn number(&self) -> Option<i64> {
         self.current.value.bytes().map_or(Some(0), |bytes| str::from_utf8(bytes.trim_ascii()).ok()?.parse().ok())
+    }
+
+    fn value_of_sum(&self, sum: i64, of_new_key: Option<WallTime>) -> Value {
+        let until = self.expiry_or(of_new_key);
+        match self.current.value.metadata().filter(|metadata| !metadata.is_empty()) {
+            Some(metadata) => Value::new(sum.to_string().into(), until, metadata.clone()),
+            None => text_value("text/plain", sum.to_string(), until),
+        }
     }
 
     fn is_locked(&self) -> bool {

@@ -55,7 +55,8 @@ pub enum Change {
 /// A change that depends on the key's value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// Adds to a decimal number, if the sum is within the bounds. A key without a value counts as 0.
+    /// Adds to a decimal number, if the sum is within the bounds. A key without a value counts as 0. The sum keeps
+    /// the metadata of the number.
     Add {
         by: i64,
         min: Option<i64>,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use starling_core::ids::RequestId;
 use starling_core::kind::ValueKind;
+use starling_core::metadata::Metadata;
 use starling_core::name::BucketType::Strict;
 use starling_core::object::Value;
 use starling_core::strict::{Attempt, Ballot, Change, MAX_RECEIPTS, Operation, Outcome, Register, Version, Write};
@@ -137,4 +138,16 @@ fn a_dated_id_has_the_form_that_http_clients_build() {
     let id = RequestId::dated(WallTime(0x1a3_185c_5000), u64::MAX);
     assert_eq!(id.to_string(), "57a1d0c501a3185c5000ffffffffffff");
     assert_eq!((id.date(), RequestId(7).date()), (Some(WallTime(0x1a3_185c_5000)), None));
+}
+
+#[test]
+fn a_sum_keeps_the_metadata_of_its_number() {
+    let metadata_of = |key: &Key| Register::value_of(&key.object).unwrap().value.metadata().cloned().unwrap();
+    let mut key = Key::new(Strict);
+    assert_eq!(key.number(&add(1)), Ok(1));
+    assert_eq!(metadata_of(&key).content_type(), "text/plain");
+    let described = Metadata::new([("content-type", "application/json"), ("index-shelf_int", "4")]).unwrap();
+    key.apply(&write(2, Change::Set(Value::new("7".into(), None, described.clone()))));
+    assert_eq!(key.number(&add(3)), Ok(8));
+    assert_eq!(metadata_of(&key), described);
 }

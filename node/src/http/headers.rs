@@ -27,6 +27,8 @@ const MAX_TRACESTATE_BYTES: usize = 512;
 
 /// User metadata and index entries travel in headers that consist of this prefix and the field's name.
 const RIAK_PREFIX: &str = "x-riak-";
+/// Native clients can store fields with any name, such as `set-cookie`. The prefix keeps those fields from acting as headers.
+const OTHER_PREFIX: &str = "x-starling-field-";
 
 /// The value of a header that may be given once.
 pub fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, HttpError> {
@@ -94,7 +96,7 @@ pub fn metadata(headers: &HeaderMap) -> Result<Metadata, HttpError> {
     if let Some(links) = fields.get_mut(metadata::LINK) {
         *links = without_link_to_bucket(links);
     }
-    fields.retain(|name, value| !value.is_empty() || name.starts_with(USER_PREFIX));
+    fields.retain(|name, value| !value.is_empty() || may_be_empty(name));
     fields.iter().try_for_each(|(name, value)| check_field(name, value).map_err(HttpError::invalid))?;
     Metadata::new(fields).map_err(|error| match error {
         InvalidMetadata::TooLong(_) | InvalidMetadata::TooManyFields(_) => {
@@ -104,14 +106,14 @@ pub fn metadata(headers: &HeaderMap) -> Result<Metadata, HttpError> {
     })
 }
 
-/// The headers for the metadata of a value, without its content type and its links. Native clients can store fields
-/// with arbitrary names, so only known fields become headers.
+/// The headers for the metadata of a value, without its content type and its links.
 pub fn of_metadata(metadata: &Metadata) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
     metadata.fields().filter_map(|(name, value)| {
         let header = match name {
             metadata::CONTENT_ENCODING => CONTENT_ENCODING,
             _ if is_riak_field(name) => HeaderName::try_from([RIAK_PREFIX, name].concat()).ok()?,
-            _ => return None,
+            metadata::CONTENT_TYPE | metadata::LINK => return None,
+            _ => HeaderName::try_from([OTHER_PREFIX, name].concat()).ok()?,
         };
         Some((header, HeaderValue::from_bytes(value.as_bytes()).ok()?))
     })
@@ -121,7 +123,13 @@ fn field_name(header: &HeaderName) -> Option<&str> {
     if [CONTENT_TYPE, CONTENT_ENCODING, LINK].contains(header) {
         return Some(header.as_str());
     }
-    header.as_str().strip_prefix(RIAK_PREFIX).filter(|name| is_riak_field(name))
+    let of_riak = header.as_str().strip_prefix(RIAK_PREFIX).filter(|name| is_riak_field(name));
+    of_riak.or_else(|| header.as_str().strip_prefix(OTHER_PREFIX))
+}
+
+fn may_be_empty(name: &str) -> bool {
+    !matches!(name, metadata::CONTENT_TYPE | metadata::CONTENT_ENCODING | metadata::LINK)
+        && !name.starts_with(INDEX_PREFIX)
 }
 
 fn is_riak_field(name: &str) -> bool {

@@ -89,10 +89,14 @@ async fn http_and_the_native_protocol_share_values_metadata_and_contexts() {
     assert_eq!((texts(&read), read.metadata(0).content_type()), (vec!["milk".to_owned()], form.1));
 
     let metadata = Metadata::new([("meta-a", "b"), ("set-cookie", "c"), ("content-length", "1")]).unwrap();
-    carts.put("alice", "nuts").metadata(metadata).context(read.context()).await.unwrap();
+    carts.put("alice", "nuts").metadata(metadata.clone()).context(read.context()).await.unwrap();
     let read = http.get(ALICE).await.expect(200);
     assert_eq!((read.text(), read.header("X-Riak-Meta-A")), ("nuts".to_owned(), "b"));
     assert!(!read.headers.contains_key("Set-Cookie"), "only known names become headers");
+    let names = [VCLOCK, "X-Riak-Meta-A", "X-Starling-Field-Set-Cookie", "X-Starling-Field-Content-Length"];
+    http.send("PUT", ALICE, &names.map(|name| (name, read.header(name))), "oats").await.expect(204);
+    let read = carts.get("alice").await.unwrap();
+    assert_eq!((texts(&read), read.metadata(0)), (vec!["oats".to_owned()], metadata));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,8 @@ mod faults;
 mod http;
 mod operations;
 mod timeouts;
+mod updates;
+mod users;
 mod visibility;
 
 use starling_client::{Action, Bucket, Client, Fetched, Transaction};

@@ -14,7 +14,7 @@ from typing import Any, Generic, Literal, Protocol, TypeVar, overload
 
 from starling._errors import BulkError, ConditionNotMet, InvalidRequest, OutcomeUnknown, StarlingError, Unavailable
 from starling._integrity import Unexpected
-from starling._objects import Fetched, Value, Written, bytes_of, json_siblings_of, key_bytes, moment_of
+from starling._objects import Fetched, Value, Written, bytes_of, field_of, json_siblings_of, key_bytes, moment_of
 from starling._operations import (
     Key,
     Operations,
@@ -373,7 +373,7 @@ def _failure_of(error: Any) -> Failure:
 
 
 def value_fields(value: Value, ttl: Ttl | None, headers: Mapping[str, str]) -> dict[str, Any]:
-    stored = {name.removeprefix("x-riak-"): text for name, text in headers.items()}
+    stored = {field_of(name): text for name, text in headers.items()}
     return {"value": blob_of(bytes_of(value)), "ttl": None if ttl is None else str(seconds_of(ttl)), "metadata": stored}
 
 

@@ -141,7 +141,7 @@ class Client:
         """Returns a transaction for `with`. The end of the block applies all its actions, or none.
 
         Args:
-            name: 1 to 256 bytes, unique in the cluster. For `transaction_name_ttl`, the same name with the same actions
+            name: 1 to 256 bytes, unique for this user. For `transaction_name_ttl`, the same name with the same actions
                 gets the first outcome again, even a failure. Other actions raise `NameInUse`.
             idempotency_key: The `idempotency_key` of an `OutcomeUnknown`, to repeat the same actions. Unlike a name,
                 it identifies a transaction only together with the transaction's keys.

@@ -102,7 +102,10 @@ class OutcomeUnknown(StarlingError):
 
 
 class RequestForgotten(OutcomeUnknown):
-    """The key no longer knows whether it has applied this write. Read the key, because no retry can tell."""
+    """The key no longer knows whether it has applied this write, or a restore may have undone this transaction.
+
+    Read the key, because no retry can tell.
+    """
 
 
 class ConcurrentWrite(OutcomeUnknown):

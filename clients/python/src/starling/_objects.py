@@ -19,6 +19,8 @@ CONTEXT = "x-riak-vclock"
 DELETED = "x-riak-deleted"
 METADATA_PREFIX = "x-riak-meta-"
 INDEX_PREFIX = "x-riak-index-"
+# Only native clients store fields with other names.
+FIELD_PREFIX = "x-starling-field-"
 LINK = "link"
 # A read puts this link to the bucket before the stored links.
 LINK_TO_BUCKET = re.compile(r'^<[^>]*>; rel="up"(, |$)')
@@ -38,8 +40,8 @@ class Sibling:
     last_modified: datetime
     """When the value was written, in whole seconds, by the clock of the node that took the write."""
     expires_at: datetime | None
-    _riak_headers: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
-    """The links and the index entries, which an update writes back."""
+    _kept_headers: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
+    """The links, the index entries and the fields of native clients, which an update writes back."""
 
     @property
     def text(self) -> str:
@@ -240,10 +242,21 @@ def _sibling_of(part: Response) -> Sibling:
 def _json_sibling_of(sibling: Any) -> Sibling:
     value = _content_of(sibling["value"])
     fields = {"content-type": "application/octet-stream", **sibling.get("metadata", {})}
-    headers = {f"x-riak-{name}" if name.startswith(("meta-", "index-")) else name: fields[name] for name in fields}
+    headers = {_header_of(name): text for name, text in fields.items()}
     # Leave out the milliseconds, which a single read does not show.
     modified = datetime.fromisoformat(sibling["written_at"][:19] + "+00:00")
     return _sibling(value, headers, modified, moment_of(sibling.get("expires_at")))
+
+
+def _header_of(field_name: str) -> str:
+    if field_name in {"content-type", ENCODING, LINK}:
+        return field_name
+    return ("x-riak-" if field_name.startswith(("meta-", "index-")) else FIELD_PREFIX) + field_name
+
+
+def field_of(header: str) -> str:
+    """The name that the field has in JSON."""
+    return header.removeprefix("x-riak-").removeprefix(FIELD_PREFIX)
 
 
 def _sibling(stored: bytes, headers: Mapping[str, str], modified: datetime, expiry: datetime | None) -> Sibling:
@@ -253,10 +266,10 @@ def _sibling(stored: bytes, headers: Mapping[str, str], modified: datetime, expi
     metadata = {
         name.removeprefix(METADATA_PREFIX): text for name, text in headers.items() if name.startswith(METADATA_PREFIX)
     }
-    riak_headers = {name: text for name, text in headers.items() if name.startswith(INDEX_PREFIX)}
+    kept_headers = {name: text for name, text in headers.items() if name.startswith((INDEX_PREFIX, FIELD_PREFIX))}
     if links := LINK_TO_BUCKET.sub("", headers.get(LINK, "")):
-        riak_headers[LINK] = links
-    return Sibling(value, headers["content-type"], kept_encoding, metadata, modified, expiry, riak_headers)
+        kept_headers[LINK] = links
+    return Sibling(value, headers["content-type"], kept_encoding, metadata, modified, expiry, kept_headers)
 
 
 def expiry_of(headers: Mapping[str, str]) -> datetime | None:

@@ -18,6 +18,7 @@ from starling._json import JSON_TYPE, Json, decode_json, describe
 from starling._listing import BucketNames
 from starling._objects import (
     CONTEXT,
+    FIELD_PREFIX,
     METADATA_PREFIX,
     Fetched,
     Resolve,
@@ -254,7 +255,8 @@ class Operations:
         """Makes the bucket last-write-wins, and sets its default TTL in seconds. Without `ttl`, the TTL is left alone.
 
         An application can call this at each start. If nothing changes, any permission on the bucket is enough.
-        A plain and an ordered bucket of the same name share their sibling mode, but not their TTL.
+        A plain and an ordered bucket of the same name share their sibling mode,
+        so the call fails if the other one has keys.
         """
         if self.is_strict:
             raise InvalidRequest("a strict bucket has no siblings: set its TTL with `starling bucket set`")
@@ -380,15 +382,15 @@ def updated_headers(
         metadata = {name: text for sibling in siblings for name, text in sibling.metadata.items()}
     if last.content_encoding and value == last.value:
         content_encoding = content_encoding or last.content_encoding
-    return _merged_riak_headers(siblings) | value_headers(value, content_type, metadata, content_encoding)
+    return _merged_headers(siblings) | value_headers(value, content_type, metadata, content_encoding)
 
 
-def _merged_riak_headers(siblings: list[Sibling]) -> dict[str, str]:
+def _merged_headers(siblings: list[Sibling]) -> dict[str, str]:
     """Takes the union of each list, because a query finds a key by the terms of all its siblings."""
     lists: dict[str, list[str]] = {}
     for sibling in siblings:
-        for name, text in sibling._riak_headers.items():
-            earlier = lists.get(name, [])
+        for name, text in sibling._kept_headers.items():
+            earlier = [] if name.startswith(FIELD_PREFIX) else lists.get(name, [])
             lists[name] = earlier + [item for item in text.split(", ") if item not in earlier]
     return {name: ", ".join(items) for name, items in lists.items()}
 
