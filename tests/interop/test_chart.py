@@ -1,5 +1,6 @@
 """The Helm chart and the GitHub workflows, without a cluster. `make kubernetes` installs the chart."""
 
+import base64
 import json
 import os
 import re
@@ -22,6 +23,7 @@ EXISTING = "tls.source=existing,tls.existing.ca=ca,tls.existing.nodes=nodes,tls.
 SECURE = [f"tls.enabled=true,{source}" for source in ["tls.source=generated", "tls.source=cert-manager", EXISTING]]
 LINK = "regions.buckets={carts*,old stock},regions.links.us.address=us.example:7401"
 GITOPS = "gitops.enabled=true"
+OPEN = "tls.enabled=false,settings.tls=off"
 
 needs_helm = pytest.mark.skipif(not shutil.which("helm"), reason="helm is not installed (conda-forge: kubernetes-helm)")
 
@@ -69,7 +71,7 @@ def node_config(values: str, pod: str = "shop-starling-0", zone_label: str = "")
 
 
 @needs_helm
-@pytest.mark.parametrize("values", ["replicas=1", OPTIONS, *(f"{OPTIONS},{tls}" for tls in SECURE)])
+@pytest.mark.parametrize("values", ["replicas=1", f"{OPTIONS},{OPEN}", *(f"{OPTIONS},{tls}" for tls in SECURE)])
 def test_the_chart_passes_the_linter_and_every_pod_is_hardened(values):
     linted = helm("lint", "--strict", CHART, "--set", values)
     assert linted.returncode == 0, linted.stdout
@@ -147,13 +149,21 @@ def test_the_address_of_a_link_starts_a_new_job_and_changes_no_pod():
 
 
 @needs_helm
+def test_a_link_accepts_gaps_only_if_the_values_say_so():
+    for value, flag in [("plainOnly", "--plain-only"), ("ownSettings", "--own-settings")]:
+        strict, lenient = (render(f"{SECURE[2]},{LINK}{more}") for more in ["", f",regions.{value}=true"])
+        assert flag not in json.dumps(link_jobs(strict))
+        assert flag in json.dumps(link_jobs(lenient))
+
+
+@needs_helm
 def test_scaling_changes_no_pod():
     three, five = (nodes_of(render(f"tls.enabled=true,replicas={count}")) for count in [3, 5])
     assert three | {"replicas": 5} == five
 
 
 @needs_helm
-@pytest.mark.parametrize("tls", ["tls.enabled=false", *SECURE[1:]])
+@pytest.mark.parametrize("tls", [OPEN, *SECURE[1:]])
 def test_the_gitops_mode_renders_the_same_objects_each_time_and_no_hook_or_job(tls: str) -> None:
     values = f"{GITOPS},{OPTIONS},{LINK},{tls}"
     objects = render_all(values)
@@ -169,7 +179,7 @@ def test_switching_to_the_gitops_mode_changes_no_node() -> None:
 
 @needs_helm
 def test_the_first_apply_of_a_shrink_changes_only_the_ring_and_the_second_only_the_pods() -> None:
-    five, leaving, three = (render(f"{GITOPS},replicas={count}") for count in ["5", "5,gitops.members=3", "3"])
+    five, leaving, three = (render(f"{GITOPS},{OPEN},replicas={count}") for count in ["5", "5,gitops.members=3", "3"])
     assert [key for key in five if five[key] != leaving[key]] == [("Deployment", "shop-starling-ring")]
     assert [key for key in five if leaving[key] != three[key]] == [("StatefulSet", "shop-starling")]
 
@@ -190,6 +200,21 @@ def test_a_node_accepts_the_settings_of_the_chart(tmp_path):
 
 
 @needs_helm
+def test_nodes_have_certificates_unless_two_values_turn_tls_off() -> None:
+    assert re.search(r"^certs_dir += /etc/starling/certs", node_config("replicas=3"), re.MULTILINE)
+    # YAML reads an unquoted `off` as false.
+    for values in [OPEN, "tls.enabled=false,settings.tls=false"]:
+        assert re.search(r"^tls += off", node_config(f"ipv6=true,{values}"), re.MULTILINE)
+
+
+@needs_helm
+def test_generated_certificates_last_ten_years_because_nothing_renews_them() -> None:
+    certificate = base64.b64decode(render("replicas=1")["Secret", "shop-starling-root"]["data"]["tls.crt"])
+    subprocess.run(["openssl", "x509", "-noout", "-checkend", str(3649 * 86_400)], input=certificate, check=True)
+    assert render(SECURE[1])["Certificate", "shop-starling-root"]["spec"]["duration"] == "8760h"
+
+
+@needs_helm
 def test_nodes_listen_on_ipv6_only_on_request() -> None:
     assert "[::]" not in node_config("replicas=3")
     assert set(re.findall(r"\[::\]:(\d+)", node_config("ipv6=true"))) == {"7401", "7480"}
@@ -206,7 +231,7 @@ def test_a_pod_without_a_zone_label_takes_its_zone_from_the_values(number: int, 
 
 @needs_helm
 def test_flux_substitutes_no_variables_of_scripts_or_of_the_dashboard() -> None:
-    with_variables = [found for found in render_all(f"{OPTIONS},{LINK},{GITOPS}") if "${" in json.dumps(found)]
+    with_variables = [found for found in render_all(f"{OPTIONS},{LINK},{GITOPS},{OPEN}") if "${" in json.dumps(found)]
     assert len(with_variables) >= 2
     for found in with_variables:
         assert found["metadata"]["annotations"]["kustomize.toolkit.fluxcd.io/substitute"] == "disabled"
@@ -230,7 +255,7 @@ def test_each_pod_of_the_cli_gets_the_added_labels_and_annotations_and_keeps_its
 @pytest.mark.parametrize(
     ("values", "expected"),
     [
-        ("tls.enabled=false", [None, None]),
+        (OPEN, [None, None]),
         (SECURE[1], ["https", "https"]),
         (f"{SECURE[1]},service.type=LoadBalancer", [None, "https"]),
         (f"{SECURE[1]},service.type=LoadBalancer,service.appProtocol=tls", ["tls", "https"]),
@@ -267,7 +292,7 @@ def test_a_parent_chart_turns_the_chart_on_and_off(tmp_path: Path, enabled: bool
 @needs_helm
 def test_an_upgrade_may_reuse_values_that_lack_the_optional_ones() -> None:
     missing = "gitops=null,ipv6=null,zones=null,cliPodLabels=null,cliPodAnnotations=null,service.appProtocol=null"
-    assert render_all(f"{OPTIONS},{missing}") == render_all(OPTIONS)
+    assert render_all(f"{OPTIONS},{EXISTING},{missing}") == render_all(f"{OPTIONS},{EXISTING}")
 
 
 @needs_helm
@@ -294,12 +319,14 @@ def test_the_monitoring_objects_hold_the_rules_and_the_dashboard():
         ("backup.target=/mnt/backups", "target"),
         ("regions.links.us.address=us.example:7401", "regions.links needs regions.buckets"),
         (f"{LINK},regions.links.us.address=us.example", "address"),
-        (f"{LINK},regions.service.type=LoadBalancer", "require TLS"),
+        (f"{LINK},regions.service.type=LoadBalancer,{OPEN}", "require TLS"),
         (f"{LINK},regions.service.type=NodePort,{SECURE[1]},settings.tls=prefer", "require TLS"),
         ("backup.continuous=true", "backup.continuous needs backup.target"),
         ("tls.enabled=true,tls.source=existing", "needs tls.existing.ca"),
-        (f"{GITOPS},tls.enabled=true", "needs tls.source=existing or cert-manager"),
-        (f"{GITOPS},gitops.members=4", "must not exceed replicas"),
+        ("tls.enabled=false", "--set tls.enabled=false,settings.tls=off"),
+        ("settings.tls=off", "contradicts tls.enabled=true"),
+        (GITOPS, "needs tls.source=existing or cert-manager"),
+        (f"{GITOPS},{OPEN},gitops.members=4", "must not exceed replicas"),
         ("gitops.members=3", "needs gitops.enabled"),
     ],
 )

@@ -39,12 +39,13 @@ service:
   annotations: {}
 
 tls:
-  # Requires TLS and authentication.
-  enabled: false
+  # Requires TLS and authentication. To turn both off, also set `settings.tls` to `off`.
+  enabled: true
   # `generated` by Helm, `cert-manager`, or `existing`.
   source: generated
-  # How long the certificates of the nodes and of root are valid, unless they are `existing`.
-  validDays: 365
+  # How long the certificates of the nodes and of root are valid, unless they are `existing`. 0 means ten years for generated
+  # certificates, because nothing renews them automatically, and one year with cert-manager.
+  validDays: 0
   # Raise this number to renew generated certificates.
   generation: 1
   existing:
@@ -66,6 +67,8 @@ backup:
 # Links to the releases in other regions.
 regions:
   buckets: [] # Names or patterns, such as [carts*]. Use the same list in all regions, and only add to it.
+  plainOnly: false # Link although tables, strict buckets or locks match `buckets`. Links do not copy them.
+  ownSettings: false # Link although a bucket's TTL or indexes differ between the regions.
   # The other regions, such as `us: { address: "us.example.com:7401" }`. An empty address only prepares the link.
   links: {}
   # The Service through which the other regions connect. Any type but ClusterIP needs TLS.

@@ -27,6 +27,7 @@ pub fn begin(release: &Release) {
 /// new as the value that `first` had before the restore.
 pub async fn restore_under_load(first: &Release, recorder: &Recorder) -> Release {
     let second = Release::install("second-starling", "--set backup.credentials=s3,cli.enabled=true");
+    second.fetch_certs();
     let before = read_values(first, recorder).await;
     restore_up_to_now("").await;
     let restored = read_values(&second, recorder).await;

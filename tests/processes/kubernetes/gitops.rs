@@ -4,7 +4,7 @@ use starling_checker::Assertion::{AcknowledgedWriteLost, ReplicasDiffer};
 use starling_tests::Recorder;
 
 use super::release::{Release, run, wait_for_success};
-use super::{curl_as_root, restart_without_a_failed_request, start_load};
+use super::{WITHOUT_TLS, curl_as_root, restart_without_a_failed_request, start_load};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs `make kubernetes`"]
@@ -57,7 +57,7 @@ async fn a_rendered_release_scales_and_upgrades_without_a_lost_write_and_never_r
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs `make kubernetes`"]
 async fn a_rendered_release_is_ready_while_its_other_region_is_down_and_pruning_keeps_its_data() {
-    let small = "--set replicas=1,newCluster.replicationFactor=1,newCluster.partitions=8";
+    let small = format!("{WITHOUT_TLS},replicas=1,newCluster.replicationFactor=1,newCluster.partitions=8");
     let linked = |to| format!("{small},'regions.buckets={{carts}}',regions.links.{to}.address={to}-starling-link:7401");
     let (east, west) = (Release::new("east-starling"), Release::new("west-starling"));
     let prune = "--prune --selector app.kubernetes.io/instance=east-starling";

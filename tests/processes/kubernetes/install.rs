@@ -12,7 +12,7 @@ async fn an_install_whose_pods_cannot_start_is_repeatable_with_and_without_an_un
     time_out(&release, "--set image.tag=missing");
     run(&release.repeatable_install_command(""));
     run("helm test again-starling");
-    uninstall_and_find_only_the_mark(&release).await;
+    uninstall_and_find_only_the_ca_and_the_mark(&release).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -29,7 +29,7 @@ async fn an_unfinished_install_creates_no_second_cluster_and_an_uninstall_leaves
     run("helm rollback late-starling --wait");
     assert!(!attempt(&upgrade).status.success());
     run("kubectl get job late-starling-shrink");
-    uninstall_and_find_only_the_mark(&release).await;
+    uninstall_and_find_only_the_ca_and_the_mark(&release).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -79,9 +79,9 @@ fn store_data_after_a_timeout(name: &'static str) -> Release {
     release
 }
 
-async fn uninstall_and_find_only_the_mark(release: &Release) {
+async fn uninstall_and_find_only_the_ca_and_the_mark(release: &Release) {
     release.uninstall();
     let name = release.name;
     let names = format!("kubectl get jobs,configmaps --selector app.kubernetes.io/instance={name} --output name");
-    wait_for_success(&format!("[ \"$({names})\" = configmap/{name}-initialised ]")).await;
+    wait_for_success(&format!("[ \"$({names} | xargs)\" = 'configmap/{name}-ca configmap/{name}-initialised' ]")).await;
 }

@@ -18,16 +18,17 @@ use starling_tests::{Load, Recorder, eventually, list, text};
 
 use self::release::{Release, attempt, run, wait_for_success};
 
-const WITH_TLS: &str = "--set tls.enabled=true";
+const WITHOUT_TLS: &str = "--set tls.enabled=false,settings.tls=off";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs `make kubernetes`"]
 async fn a_secure_release_loses_no_acknowledged_write_from_its_install_to_its_restore() {
-    let release = Release::install("starling", WITH_TLS);
+    let release = Release::install("starling", "");
     run("helm test starling");
     let status = release.starling("cluster status");
     assert!(list(&status["nodes"]).iter().all(|node| node["zone"] == "west"), "{status}");
     let (certs, recorder) = (release.fetch_certs(), Recorder::default());
+    log_in_as_the_notes_say(certs);
     log_in_with_a_service_account(&release, certs);
     let load = start_load(&release, &recorder).await;
 
@@ -49,7 +50,7 @@ async fn a_secure_release_loses_no_acknowledged_write_from_its_install_to_its_re
     renew_the_certificates(&release).await;
 
     release.uninstall();
-    run(&release.install_command(&format!("{WITH_TLS} --set replicas=5,tls.generation=2")));
+    run(&release.install_command("--set replicas=5,tls.generation=2"));
     load.wait_for_rounds(100).await;
     assert_eq!(release.starling("cluster status")["cluster"], status["cluster"]);
 
@@ -69,7 +70,7 @@ async fn a_secure_release_loses_no_acknowledged_write_from_its_install_to_its_re
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs `make kubernetes`"]
 async fn a_release_without_tls_upgrades_without_a_failed_request_and_never_replaces_lost_volumes_silently() {
-    let release = Release::install("open-starling", "");
+    let release = Release::install("open-starling", WITHOUT_TLS);
     run("helm test open-starling");
     upgrade_without_a_failed_request(
         &release,
@@ -83,12 +84,12 @@ async fn a_release_without_tls_upgrades_without_a_failed_request_and_never_repla
 
     release.uninstall();
     release.delete_volumes();
-    assert!(!attempt(&release.install_command("--timeout 5s")).status.success());
+    assert!(!attempt(&release.install_command(&format!("{WITHOUT_TLS} --timeout 5s"))).status.success());
     release.assert_refuses_to_create_a_cluster().await;
 
     release.uninstall();
     run("kubectl delete configmap open-starling-initialised");
-    run(&release.install_command(""));
+    run(&release.install_command(WITHOUT_TLS));
     run("helm test open-starling");
     release.uninstall();
 }
@@ -96,14 +97,10 @@ async fn a_release_without_tls_upgrades_without_a_failed_request_and_never_repla
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs `make kubernetes`"]
 async fn a_running_release_is_secured_with_existing_secrets() {
-    let release = Release::install("own-starling", "");
+    let release = Release::install("own-starling", WITHOUT_TLS);
     release.starling("put carts alice figs");
     let (tls, certs) = (release.make_secrets(), release.certs().display());
-    let without_prefer = attempt(&release.upgrade_command(&tls));
-    assert!(
-        String::from_utf8_lossy(&without_prefer.stderr).contains("settings.tls=prefer first"),
-        "{without_prefer:?}"
-    );
+    release.assert_refuses_upgrade(&format!("{tls},settings.tls=require"), "settings.tls=prefer first");
 
     let plain = "http://own-starling:7480/buckets/curl/keys/plain";
     upgrade_without_a_failed_request(&release, &format!("{tls},settings.tls=prefer"), plain);
@@ -113,9 +110,25 @@ async fn a_running_release_is_secured_with_existing_secrets() {
         format!("curl --fail --cacert {certs}/nodes-authority.crt https://own-starling:7480/buckets/carts/keys/alice");
     assert!(!attempt(&read).status.success());
     assert_eq!(run(&format!("{read} --cert {certs}/client-root.crt --key {certs}/client-root.key")), "figs");
-    let without_values = attempt(&release.upgrade_command("--reset-values"));
-    assert!(String::from_utf8_lossy(&without_values.stderr).contains("would turn it off"), "{without_values:?}");
+    release.assert_refuses_upgrade("--reset-values", "pass the former tls.source");
     run("helm test own-starling");
+    release.uninstall();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs `make kubernetes`"]
+async fn the_defaults_stop_the_upgrade_of_an_open_release_and_their_remedy_secures_it() {
+    let release = Release::install("old-starling", WITHOUT_TLS);
+    release.starling("put carts alice figs");
+    release.assert_refuses_upgrade("--reset-values", "settings.tls=prefer first");
+    // These are the values that `--reuse-values` takes from a release of chart 0.1.
+    release.assert_refuses_upgrade("--reset-values --set tls.enabled=false", "settings.tls=off");
+
+    let plain = "http://old-starling:7480/buckets/curl/keys/plain";
+    upgrade_without_a_failed_request(&release, "--set tls.enabled=true,settings.tls=prefer", plain);
+    release.upgrade("--set settings.tls=require");
+    assert!(!attempt(&format!("curl --fail {plain}0")).status.success());
+    release.starling("get carts alice");
     release.uninstall();
 }
 
@@ -133,6 +146,18 @@ fn curl_as_root(release: &Release) -> String {
         "--cacert {certs}/nodes-authority.crt --cert {certs}/client-root.crt --key {certs}/client-root.key \
          https://{name}:7480/buckets/curl/keys/k"
     )
+}
+
+fn log_in_as_the_notes_say(directory: &Path) {
+    let commands = run("helm get notes starling | grep -E 'nodes.crt|alice'");
+    let printed = run(&format!("cd {}\n{commands}", directory.display()));
+    let read = format!(
+        "curl -sS --fail --cacert {}/nodes.crt https://starling:7480/buckets/helm-test/keys/probe",
+        directory.display()
+    );
+    let anonymous = String::from_utf8(attempt(&read).stderr).unwrap();
+    assert!(anonymous.contains("401"), "{anonymous}");
+    run(&format!("{read} --oauth2-bearer {}", printed.lines().last().unwrap()));
 }
 
 fn log_in_with_a_service_account(release: &Release, certs: &Path) {

@@ -1,14 +1,13 @@
 //! "Link two releases" of the guide. Both releases are in one Kubernetes cluster, so the link needs no load balancer.
 
-use super::WITH_TLS;
 use super::release::{Release, run, wait_for_success};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs `make kubernetes`"]
 async fn a_link_between_two_secure_releases_survives_deleted_pods_and_upgrades() {
-    let small = format!("{WITH_TLS},newCluster.partitions=8");
+    let small = "--set newCluster.partitions=8";
     let eu = Release::install("eu-starling", &format!("{small},replicas=1,newCluster.replicationFactor=1"));
-    let us = Release::install("us-starling", &small);
+    let us = Release::install("us-starling", small);
     let links = [(&eu, "us"), (&us, "eu")];
     for (release, other) in links {
         release.upgrade(&format!("--set 'regions.buckets={{carts*}},regions.links.{other}.address='"));

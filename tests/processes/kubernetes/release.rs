@@ -83,6 +83,13 @@ impl Release {
         format!("helm upgrade {} {CHART} --wait --reuse-values {flags}", self.name)
     }
 
+    pub fn assert_refuses_upgrade(&self, flags: &str, remedy: &str) {
+        let pods = self.pod_ids();
+        let output = attempt(&self.upgrade_command(flags));
+        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(remedy), "{output:?}");
+        assert_eq!(self.pod_ids(), pods, "a refused upgrade stops no node");
+    }
+
     /// The command of the guide, which installs the release or repeats a failed install.
     pub fn repeatable_install_command(&self, flags: &str) -> String {
         format!("helm upgrade --install {} {CHART} --wait {SMALL} {flags}", self.name)

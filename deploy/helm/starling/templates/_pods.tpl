@@ -121,8 +121,8 @@ spec:
   {{- end }}
   automountServiceAccountToken: false
   restartPolicy: {{ .restartPolicy }}
-  # Every command of these pods is safe to kill, and a deleted job must stop acting.
-  terminationGracePeriodSeconds: 2
+  # A continuous backup needs up to 45 s for its last whole point. Other commands are safe to kill, and a deleted job must stop acting.
+  terminationGracePeriodSeconds: {{ eq .component "follow" | ternary 60 2 }}
   containers:
     - name: {{ .component }}
       {{- include "starling.container" .root | nindent 6 }}

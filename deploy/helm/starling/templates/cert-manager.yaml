@@ -2,7 +2,7 @@
 {{- if and .Values.tls.enabled (eq .Values.tls.source "cert-manager") }}
 {{- $name := include "starling.name" . }}
 {{- $labels := include "starling.labels" . | fromYaml | toJson }}
-{{- $duration := printf "%dh" (mul 24 .Values.tls.validDays) }}
+{{- $duration := printf "%dh" (int .Values.tls.validDays | default 365 | mul 24) }}
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:

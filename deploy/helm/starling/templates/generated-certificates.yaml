@@ -3,11 +3,8 @@ Certificates that Helm generates. An upgrade or a new install finds the earlier 
 missing. Each node has its own certificate, because Helm cannot write the URI that a shared certificate needs.
 */}}
 {{- if and .Values.tls.enabled (eq .Values.tls.source "generated") }}
-{{- if (.Values.gitops).enabled }}
-{{- fail "gitops.enabled needs tls.source=existing or cert-manager, because each rendering would generate new CAs" }}
-{{- end }}
 {{- $name := include "starling.name" . }}
-{{- $days := int .Values.tls.validDays }}
+{{- $days := int .Values.tls.validDays | default 3650 }}
 {{- $generation := .Values.tls.generation | int | toString | b64enc }}
 {{- $stored := dict }}
 {{- /* The user of each secret that holds a client certificate. */}}

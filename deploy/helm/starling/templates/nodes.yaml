@@ -1,3 +1,4 @@
+{{- include "starling.checkTls" . }}
 {{- $name := include "starling.name" . }}
 {{- $address := printf "$(STARLING_NAME).%s:7401" (include "starling.domain" .) }}
 {{- $settings := dict "advertise" $address "seeds" (include "starling.seeds" .) "http_hosts" (include "starling.hosts" .) }}
@@ -10,18 +11,6 @@
 {{- if .Values.tls.enabled }}
 {{- $_ := set $settings "certs_dir" "/etc/starling/certs" }}
 {{- end }}
-{{- if not (.Values.gitops).enabled }}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- $runsWithTls := dig "spec" "template" "spec" "volumes" list $running }}
-{{- $hadTls := and .Release.IsInstall (lookup "v1" "Secret" .Release.Namespace (print $name "-root")) }}
-{{- if .Values.tls.enabled }}
-{{- if and (dig "status" "readyReplicas" 0 $running) (not $runsWithTls) (ne (get .Values.settings "tls" | toString) "prefer") }}
-{{- fail "the nodes run without TLS: upgrade with settings.tls=prefer first, and then with settings.tls=require" }}
-{{- end }}
-{{- else if and (or $runsWithTls $hadTls) (ne (get .Values.settings "tls" | toString) "off") }}
-{{- fail "this release has used TLS, and these values would turn it off: pass its former values, or confirm with settings.tls=off" }}
-{{- end }}
-{{- end }}
 {{- if $usesOidc }}
 {{- $_ := set $settings "oidc_issuer" .Values.tls.serviceAccountIssuer }}
 {{- $_ := set $settings "oidc_audience" "starling" }}
@@ -29,6 +18,10 @@
 {{- $_ := set $settings "oidc_keys" "https://kubernetes.default.svc/openid/v1/jwks" }}
 {{- $_ := set $settings "oidc_keys_authority_file" "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt" }}
 {{- $_ := set $settings "oidc_keys_token_file" "/var/run/secrets/kubernetes.io/serviceaccount/token" }}
+{{- end }}
+{{- $settings = mergeOverwrite $settings .Values.settings }}
+{{- if not .Values.tls.enabled }}
+{{- $_ := set $settings "tls" "off" }}
 {{- end }}
 {{- $scheme := .Values.tls.enabled | ternary "HTTPS" "HTTP" }}
 apiVersion: apps/v1
@@ -82,7 +75,7 @@ spec:
             - name: ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             - { name: STARLING_NODES, value: {{ quote $address }} }
-            {{- range $key, $value := mergeOverwrite $settings .Values.settings }}
+            {{- range $key, $value := $settings }}
             - name: STARLING_{{ upper $key }}
               {{- /* toJson keeps large numbers free of exponents. */}}
               value: {{ if kindIs "float64" $value }}{{ toJson $value | quote }}{{ else }}{{ join "," $value | quote }}{{ end }}
