@@ -189,6 +189,8 @@ faults! {
     UpdateWithoutRead = "update-without-read",
     /// R37: an update drops entries that have just expired, although their TTL may have been extended elsewhere.
     DropExpiredAtOnce = "drop-expired-at-once",
+    /// R37: an update drops expired entries without a read of a majority, which may have extended their TTL.
+    DropExpiredUnread = "drop-expired-unread",
     /// R3: an update that mints several dots is sent before it is synced.
     SendSeveralDotsEarly = "send-several-dots-early",
     /// R23: a round needs a majority in the newest layout only.

@@ -9,7 +9,9 @@ use starling_core::fault::{Fault, switch_on};
 use starling_core::kind::ValueKind;
 use starling_core::strict::MAX_RECEIPTS;
 use support::causality_model::{CausalityModel, Step, What};
-use support::{expiry_model, gc_model, get_model, paxos_model, put_model, retry_model, ring_model, routing_model};
+use support::{
+    expiry_model, extension_model, gc_model, get_model, paxos_model, put_model, retry_model, ring_model, routing_model,
+};
 
 /// Each model has this many numbered scenarios to notice a fault.
 const SCENARIOS: u32 = 60_000;
@@ -83,6 +85,9 @@ fn the_models_notice_deliberate_faults() {
     }
     let fault = Fault::HideByOwnClock;
     println!("{fault}: {}", violation(fault, expiry_model::scenarios(), expiry_model::Scenario::run));
+    let fault = Fault::DropExpiredUnread;
+    let found = violation(fault, extension_model::scenarios(), extension_model::Scenario::run);
+    assert!(found.contains("a live element is lost"), "{found}");
     let gc_faults = [
         Fault::GcByAge,
         Fault::GcWhilePrimaryLacks,

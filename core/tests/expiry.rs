@@ -13,7 +13,7 @@ use starling_core::object::{CausalContext, Object, Value};
 use starling_core::wall::WallTime;
 
 use crate::support::reachable::{minter, states, steps};
-use crate::support::{UNLIMITED, cases, expiry_model};
+use crate::support::{UNLIMITED, cases, expiry_model, extension_model};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const HOUR: Duration = Duration::from_secs(60 * 60);
@@ -24,6 +24,15 @@ proptest! {
 
     #[test]
     fn one_wrong_clock_of_three_or_more_does_not_decide_what_has_expired(scenario in expiry_model::scenarios()) {
+        scenario.run().map_err(TestCaseError::fail)?;
+    }
+}
+
+proptest! {
+    #![proptest_config(cases(500))]
+
+    #[test]
+    fn a_side_that_has_missed_the_extensions_of_a_ttl_removes_no_live_entry(scenario in extension_model::scenarios()) {
         scenario.run().map_err(TestCaseError::fail)?;
     }
 }

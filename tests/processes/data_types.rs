@@ -144,6 +144,29 @@ async fn a_node_that_has_missed_the_creation_of_a_set_keeps_its_ttl() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_cannot_read_a_majority_does_not_treat_a_set_as_new() {
+    let mut cluster = Cluster::start_without_anti_entropy(3).await;
+    let client = cluster.patient_client().await;
+    let visits = client.sets("visits").unwrap();
+    let first = first_primary(&cluster, &client, &visits);
+    cluster.kill(first);
+    let created = visits.add(KEY, ["a"]).ttl(Duration::from_secs(3600)).await.unwrap();
+    cluster.restart(first).await;
+    let peers: Vec<usize> = (1..=3).filter(|peer| *peer != first).collect();
+    wait_seen(&cluster, &[first], &peers, true).await;
+    let visits = cluster.patient_client().await.sets("visits").unwrap();
+
+    peers.iter().for_each(|peer| cluster.pause(*peer));
+    visits.add(KEY, ["b"]).timeout(Duration::from_secs(2)).await.unwrap_err();
+    peers.iter().for_each(|peer| cluster.resume(*peer));
+    let read = eventually("all nodes answer", || async {
+        visits.as_bucket().get(KEY).r(level("all")).await.map_err(|error| error.to_string())
+    })
+    .await;
+    assert_eq!(read.expires(0).map(Expiry::At), Some(created.stored.expiry()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_extended_cart_outlives_its_first_expiry_and_a_kill_of_all_nodes() {
     let mut cluster = Cluster::start(1).await;
     let carts = cluster.patient_client().await.maps("carts").unwrap();

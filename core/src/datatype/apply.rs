@@ -62,7 +62,7 @@ pub(crate) fn apply(
         return Err(UpdateRefused::NeverExpires.into());
     }
 
-    let expiry = ExpiryPlan::new(object, typed, write.value.until());
+    let expiry = ExpiryPlan::new(object, typed, write.value.until())?;
     let (entries, own) =
         (needed_entries(object, expiry.drops_at), minter.mint(*own_counter, write.fresh_birth).0.history);
     let mut draft =

@@ -31,7 +31,7 @@ pub(crate) use self::apply::apply;
 pub use self::entry::SeenTotal;
 pub(crate) use self::read::{seen_totals, visible};
 pub(crate) use self::ttl::expiry_of;
-pub use self::ttl::{is_ttl_applied, must_read_first};
+pub use self::ttl::{drops_entries, is_ttl_applied, lacks_value, must_read_first};
 pub use self::update::{InvalidUpdate, TypedWrite, Update, UpdateAttempt, UpdateRefused};
 pub use self::value::{FieldType, Map, TypedValue};
 use crate::name::BucketType;

@@ -1,16 +1,18 @@
 //! What a write does to the expiry of a typed key.
 //!
 //! New entries get the key's expiry time. An update that extends the TTL also adds a [`TtlExtension`]. Both depend on the
-//! coordinator's copy, which may be behind. Two rules limit the harm (R37):
+//! coordinator's copy, which may be behind. Three rules keep a stale copy from doing harm (R37):
 //!
 //! - A coordinator whose copy has no value reads the key before an update. Otherwise it would treat the key as new.
-//! - A key keeps its expired entries, hidden, for one more TTL. They may only seem to have expired,
-//!   because an extension is still on the other side of a partition.
+//! - Entries may only seem to have expired, because their extension is on the other side of a partition or of a link. So
+//!   an update drops only the entries that had expired when its copy was known to be [current](TypedWrite::current_at).
+//! - A key keeps its expired entries, hidden, for at least one more TTL. An extension that no majority has acknowledged yet
+//!   can arrive in that time.
 
 use std::time::Duration;
 
 use super::read::visible;
-use super::{MAX_ENTRIES, MAX_ENTRY_BYTES, TypedWrite};
+use super::{MAX_ENTRIES, MAX_ENTRY_BYTES, TypedWrite, UpdateRefused};
 use crate::fault::{self, Fault};
 use crate::object::{Object, Sibling, TtlExtension};
 use crate::wall::WallTime;
@@ -33,7 +35,11 @@ pub(super) struct ExpiryPlan<'a> {
 }
 
 impl<'a> ExpiryPlan<'a> {
-    pub fn new(object: &'a Object, typed: &TypedWrite, asked: Option<WallTime>) -> ExpiryPlan<'a> {
+    pub fn new(
+        object: &'a Object,
+        typed: &TypedWrite,
+        asked: Option<WallTime>,
+    ) -> Result<ExpiryPlan<'a>, UpdateRefused> {
         let now = typed.time.now;
         let present = expiry_of(object, now).filter(|_| typed.is_update());
         let extension = asked.filter(|_| typed.extends_ttl).map(|asked| TtlExtension {
@@ -41,16 +47,9 @@ impl<'a> ExpiryPlan<'a> {
             until: object.effective_expiry(present.flatten().map_or(asked, |present| present.max(asked))),
         });
         let until = present.unwrap_or(asked).map(|until| extension.map_or(until, |span| span.until));
-        let ttl_of = |sibling: &Sibling| Some(sibling.stamp.wall().until(sibling.value.until()?));
-        let ttls = object
-            .siblings()
-            .iter()
-            .filter_map(ttl_of)
-            .chain(extension.map(|span| span.until).or(asked).map(|until| now.until(until)));
-        let grace = ttls.max().filter(|_| !fault::is_on(Fault::DropExpiredAtOnce)).unwrap_or_default();
-        let drops_at = Some(now.before(grace)).filter(|at| *at < now && has_room_for_expired(object, *at, now));
+        let drops_at = drop_time(object, typed, extension.map(|span| span.until).or(asked))?;
         let last_expired = present.flatten().map(|end| object.expired_up_to(end.before(Duration::from_millis(1))));
-        ExpiryPlan { object, now, last_expired, extension, until, drops_at: drops_at.unwrap_or(now) }
+        Ok(ExpiryPlan { object, now, last_expired, extension, until, drops_at })
     }
 
     /// Whether the entry lives as long as the key did before the write.
@@ -71,6 +70,34 @@ impl<'a> ExpiryPlan<'a> {
     }
 }
 
+/// A write drops the entries that had expired by the result. `asked` is the expiry time that the write asks for.
+fn drop_time(object: &Object, typed: &TypedWrite, asked: Option<WallTime>) -> Result<WallTime, UpdateRefused> {
+    let now = typed.time.now;
+    let current_at = if fault::is_on(Fault::DropExpiredUnread) { now } else { typed.current_at.min(now) };
+    let safe = end_of_grace(object, now, asked).min(current_at);
+    if !has_expired_siblings(object, now) || !typed.has_additions() || has_room_for_expired(object, safe, now) {
+        return Ok(safe);
+    }
+    if has_room_for_expired(object, current_at, now) {
+        return Ok(current_at);
+    }
+    // A key that shows no sign of extensions stays writable, because a rate limiter must survive a long outage.
+    let is_extended = typed.is_update() && (typed.extends_ttl || object.has_extension());
+    if is_extended { Err(UpdateRefused::UnconfirmedExpiry) } else { Ok(now) }
+}
+
+/// One TTL before `now`. The longest TTL of the write and of the entries counts.
+fn end_of_grace(object: &Object, now: WallTime, asked: Option<WallTime>) -> WallTime {
+    let ttl_of = |sibling: &Sibling| Some(sibling.stamp.wall().until(sibling.value.until()?));
+    let ttls = object.siblings().iter().filter_map(ttl_of).chain(asked.map(|until| now.until(until)));
+    now.before(ttls.max().filter(|_| !fault::is_on(Fault::DropExpiredAtOnce)).unwrap_or_default())
+}
+
+fn has_expired_siblings(object: &Object, at: WallTime) -> bool {
+    let expired_up_to = object.expired_up_to(at);
+    object.siblings().iter().any(|sibling| !sibling.is_removal() && !sibling.is_live(expired_up_to))
+}
+
 /// Whether the entries that have expired between these times are within the limits of a key.
 fn has_room_for_expired(object: &Object, since: WallTime, now: WallTime) -> bool {
     let expired_up_to = object.expired_up_to(now);
@@ -87,7 +114,21 @@ pub(crate) fn expiry_of(object: &Object, now: WallTime) -> Option<Option<WallTim
 
 /// Whether a coordinator with this copy has to read the key before it applies an update.
 pub fn must_read_first(own: &Object, now: WallTime, awaits_hints: bool) -> bool {
-    (awaits_hints || visible(own, now).next().is_none()) && !fault::is_on(Fault::UpdateWithoutRead)
+    (awaits_hints || lacks_value(own, now)) && !fault::is_on(Fault::UpdateWithoutRead)
+}
+
+/// Whether an update of this copy would treat the key as new.
+pub fn lacks_value(own: &Object, now: WallTime) -> bool {
+    visible(own, now).next().is_none()
+}
+
+/// Whether an update would drop expired entries if this copy were known to be current at `current_at`.
+pub fn drops_entries(own: &Object, now: WallTime, asked: Option<WallTime>, current_at: WallTime) -> bool {
+    if !has_expired_siblings(own, now.min(current_at)) {
+        return false;
+    }
+    let safe = end_of_grace(own, now, asked).min(current_at);
+    has_expired_siblings(own, safe) || !has_room_for_expired(own, safe, now)
 }
 
 /// Whether a key that `expires` at this time has the expiry time that an update has `asked` for. `None` means never.

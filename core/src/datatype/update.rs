@@ -13,6 +13,7 @@ use crate::codec;
 use crate::coordinate::ObjectLimits;
 use crate::expiry::ExpiryTime;
 use crate::object::{SIBLING_OVERHEAD, Value};
+use crate::wall::WallTime;
 
 /// The largest JSON of a put, with each escape counted as one byte.
 const MAX_JSON_BYTES: usize = 6 << 20;
@@ -49,6 +50,8 @@ pub struct TypedWrite {
     pub(super) attempt: Option<UpdateAttempt>,
     pub(super) extends_ttl: bool,
     pub(super) time: ExpiryTime,
+    /// The coordinator's copy has all extensions of the TTL that a majority had acknowledged by this time.
+    pub(super) current_at: WallTime,
 }
 
 /// Why a request for a typed key is invalid, whatever the key holds.
@@ -89,6 +92,11 @@ pub enum UpdateRefused {
         "the key was created without a TTL, so it has none to extend: delete the key, and write it again with a TTL"
     )]
     NeverExpires,
+    #[error(
+        "the key is full of expired entries, whose TTL an unreachable replica or region may have extended: try again when \
+         all nodes and links are up, or delete the key"
+    )]
+    UnconfirmedExpiry,
     #[error("the key would hold {count} {unit}, over the limit of {limit}: remove some, or use several keys")]
     Full { count: usize, unit: &'static str, limit: usize },
 }
@@ -197,12 +205,18 @@ impl TypedWrite {
         if attempt.is_some() {
             check_size(update.additions().count(), "elements and fields", MAX_ENTRIES)?;
         }
-        Ok(TypedWrite { update, attempt, extends_ttl: false, time })
+        Ok(TypedWrite { update, attempt, extends_ttl: false, time, current_at: WallTime(0) })
     }
 
     /// With `true`, the key lives at least until the expiry time of the update's value.
     pub fn extending_ttl(self, extends_ttl: bool) -> TypedWrite {
         TypedWrite { extends_ttl, ..self }
+    }
+
+    /// Says that the coordinator's copy has the extensions of the TTL that any region had acknowledged by this time. With
+    /// `None`, the write keeps the expired entries (R37).
+    pub fn current_at(self, time: Option<WallTime>) -> TypedWrite {
+        TypedWrite { current_at: time.unwrap_or_default(), ..self }
     }
 
     /// The memory that the write takes besides the bytes of its request: each change is decoded, and most become siblings.

@@ -29,6 +29,8 @@ struct Node {
     own_counter: Option<OwnCounter>,
     now: WallTime,
     requests: u64,
+    /// Whether the replica can read a majority before each write.
+    reaches_majority: bool,
 }
 
 fn nodes<const N: usize>(data_type: DataType) -> [Node; N] {
@@ -39,6 +41,7 @@ fn nodes<const N: usize>(data_type: DataType) -> [Node; N] {
         own_counter: None,
         now: WallTime(1),
         requests: 0,
+        reaches_majority: true,
     })
 }
 
@@ -46,8 +49,9 @@ impl Node {
     /// A new request, with the context of this replica.
     fn request(&mut self, value: Value, attempt: Option<UpdateAttempt>) -> Mutation {
         self.requests += 1;
+        let typed = TypedWrite::new(self.data_type, &value, attempt, ExpiryTime::agreed(self.now)).unwrap();
         Mutation {
-            typed: Some(TypedWrite::new(self.data_type, &value, attempt, ExpiryTime::agreed(self.now)).unwrap().into()),
+            typed: Some(typed.current_at(self.reaches_majority.then_some(self.now)).into()),
             value,
             seen: self.context(),
             request: RequestId((self.requests * 10 + self.minter.directory.0).into()),

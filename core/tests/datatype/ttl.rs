@@ -6,7 +6,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use starling_core::coordinate::Mutation;
 use starling_core::datatype::{
-    DataType, MAX_ENTRY_BYTES, ONLY_FIELD, TypedWrite, Update, UpdateAttempt, UpdateRefused,
+    DataType, MAX_ENTRY_BYTES, ONLY_FIELD, TypedWrite, Update, UpdateAttempt, UpdateRefused, drops_entries,
 };
 use starling_core::expiry::{ExpiryTime, KnownClocks};
 use starling_core::kind::ValueKind;
@@ -38,7 +38,7 @@ impl Node {
         let (value, attempt) = (encoded(change).expiring_at(WallTime(time.now.0 + ttl)), Some(UpdateAttempt::Apply));
         let typed = TypedWrite::new(self.data_type, &value, attempt, time).unwrap().extending_ttl(extends);
         let mut write = self.request(value, attempt);
-        write.typed = Some(typed.into());
+        write.typed = Some(typed.current_at(self.reaches_majority.then_some(self.now)).into());
         write
     }
 
@@ -178,6 +178,30 @@ fn expired_entries_are_kept_only_within_the_limits_of_a_key() {
         a.update_at(at(now), 1, false, add(now.to_string().repeat(MAX_ENTRY_BYTES / 4)));
         assert!(a.object.value_bytes() <= 2 * MAX_ENTRY_BYTES);
     }
+}
+
+#[test]
+fn an_update_reads_a_majority_only_if_it_can_then_drop_entries() {
+    let [mut a] = nodes(DataType::Set);
+    a.extend_at(1, add("figs"));
+    let drops = |now, current_at| drops_entries(&a.object, WallTime(now), None, WallTime(current_at));
+    assert_eq!([drops(50, 50), drops(200, 200), drops(201, 100), drops(201, 101)], [false, false, false, true]);
+}
+
+#[test]
+fn without_a_majority_a_key_that_is_full_of_expired_entries_refuses_only_extensions() {
+    let [mut a] = nodes(DataType::Set);
+    a.reaches_majority = false;
+    let large = |now: u64| add(now.to_string().repeat(MAX_ENTRY_BYTES / 5));
+    for now in [100, 300] {
+        a.update_at(at(now), TTL, false, large(now));
+    }
+    let extension = a.update_with_ttl(at(900), TTL, true, add("figs"));
+    assert_eq!(a.apply(extension).unwrap_err(), UpdateRefused::UnconfirmedExpiry.into());
+    let mut reconnected = Node { reaches_majority: true, ..a.clone() };
+    reconnected.extend_at(900, add("figs"));
+    a.update_at(at(900), TTL, false, add("figs"));
+    assert!(a.object.value_bytes().max(reconnected.object.value_bytes()) < 100);
 }
 
 proptest! {

@@ -4,6 +4,7 @@
 pub mod agenda;
 pub mod causality_model;
 pub mod expiry_model;
+pub mod extension_model;
 pub mod gc_model;
 pub mod get_model;
 pub mod network;

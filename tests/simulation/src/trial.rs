@@ -10,9 +10,10 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 28] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 29] = [
     (Fault::IgnoreTableLease, "dynamodb/tests/deliberate_faults.rs"),
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
+    (Fault::DropExpiredUnread, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetfulAcceptor, "core/tests/deliberate_faults.rs"),
     (Fault::PullTooEarly, "core/tests/deliberate_faults.rs"),

@@ -27,7 +27,7 @@ use crate::services::coordinator::put::PresentExpiry;
 use crate::services::coordinator::replicate::Decided;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
 use crate::services::coordinator::route::outcome_unknown;
-use crate::services::coordinator::typed::{OwnCopy, typed_write};
+use crate::services::coordinator::typed::{OwnCopy, PreparedCopy, typed_write};
 use crate::services::coordinator::{Coordinator, Request, Task, invalid};
 
 /// What the coordinator has settled about a write before it applies the write.
@@ -70,10 +70,17 @@ impl Coordinator {
         }
         // However small a typed write is, it holds a copy of the whole key until the last replica has answered.
         let has_entries = put.key.bucket().properties().has_entries();
-        let held = if has_entries { Box::pin(self.prepare_own_copy(&request, &put, own_copy)).await? } else { 0 };
-        let (terms, write) = self.prepare_write(&request, put, self.cluster.expiry_time())?;
+        let PreparedCopy { weight: held, current_at, failure } = if has_entries {
+            Box::pin(self.prepare_own_copy(&request, &put, own_copy)).await?
+        } else {
+            PreparedCopy::default()
+        };
+        let (terms, mut write) = self.prepare_write(&request, put, self.cluster.expiry_time())?;
+        write.typed = write.typed.map(|typed| Box::new(typed.current_at(current_at)));
         let task = Task::begin(self, request, terms.key.clone(), |link| &link.writes)?;
         let plan = task.write_plan(&self.cluster, &terms, |node| task.candidate(&self.cluster, node))?;
+        // A plan that lacks primaries has the better error, so it comes first.
+        failure.map_or(Ok(()), Err)?;
         let (mut admitted, began) = (self.admission.admit(write.value.size())?, task.begun);
         if let Some(typed) = &write.typed {
             self.admission.enlarge(&mut admitted, held + write.value.size() + typed.decoded_overhead())?;

@@ -47,7 +47,8 @@ pub fn exceeded_limit(refused: &WriteRefused) -> Option<KeyLimit> {
             UpdateRefused::UnseenContext
             | UpdateRefused::Unconfirmed
             | UpdateRefused::Overflow
-            | UpdateRefused::NeverExpires,
+            | UpdateRefused::NeverExpires
+            | UpdateRefused::UnconfirmedExpiry,
         ) => None,
     }
 }

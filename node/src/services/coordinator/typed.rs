@@ -7,15 +7,18 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use starling_core::datatype::{TypedWrite, Update, UpdateAttempt, is_ttl_applied, must_read_first};
+use starling_core::datatype::{
+    TypedWrite, Update, UpdateAttempt, drops_entries, is_ttl_applied, lacks_value, must_read_first,
+};
 use starling_core::expiry::ExpiryTime;
 use starling_core::fault::{self, Fault};
 use starling_core::get::Answer;
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketType, ObjectKey};
 use starling_core::object::Object;
-use starling_core::quorum::Level;
+use starling_core::quorum::{Level, Quorum};
 use starling_core::report::{Refusal, Role};
+use starling_core::wall::WallTime;
 use starling_proto::data::{
     Effect, Expiry, GetRequest, PutReply, PutRequest, RequestError, STALE_CONTEXT, Ttl, UNSEEN_CONTEXT,
 };
@@ -25,7 +28,7 @@ use crate::services::coordinator::get::ReadFor;
 use crate::services::coordinator::route::{Attempt, attempt_of};
 use crate::services::coordinator::{Coordinator, Request, invalid};
 
-/// The read before an update may take the time that the request has left, divided by this number.
+/// A read without which an update can go on may take the time that the request has left, divided by this number.
 const READ_TIMEOUT_DIVISOR: u32 = 4;
 
 /// Whether a request has already brought this node's copy of its key up to date.
@@ -33,6 +36,16 @@ const READ_TIMEOUT_DIVISOR: u32 = 4;
 pub(super) enum OwnCopy {
     Unchecked,
     CaughtUp,
+}
+
+/// This node's copy of a typed key, before a write.
+#[derive(Default)]
+pub(super) struct PreparedCopy {
+    pub weight: usize,
+    /// For [`TypedWrite::current_at`].
+    pub current_at: Option<WallTime>,
+    /// The error of a read that the write cannot do without.
+    pub failure: Option<RequestError>,
 }
 
 /// Checks a put whose value already has its expiry time.
@@ -52,37 +65,55 @@ pub(super) fn check_extension(put: &PutRequest) -> Result<(), RequestError> {
 }
 
 impl Coordinator {
-    /// Catches up before an update, if this node's copy may lack the key's expiry time (R37). The update goes on even if
-    /// too few replicas answer, because both sides of a partition take sloppy updates. Returns the weight of the copy.
+    /// Catches up before an update, if this node's copy may lack the key's expiry time, or has expired entries to drop (R37).
+    ///
+    /// An update that needs a majority treats a key as new only after a majority has answered. Any other update goes on even
+    /// if too few replicas answer, and then keeps the expired entries.
     pub(super) async fn prepare_own_copy(
         self: &Arc<Self>,
         request: &Request,
         put: &PutRequest,
         own_copy: OwnCopy,
-    ) -> Result<usize, RequestError> {
+    ) -> Result<PreparedCopy, RequestError> {
         let own = self.own_copy(request, &put.key).await?;
-        let (now, awaits_hints) = (self.cluster.expiry_time().now, self.cluster.has_pending_hints(self.cluster.id()));
-        if own_copy == OwnCopy::CaughtUp
-            || put.options.update != Some(UpdateAttempt::Apply)
-            || !must_read_first(&own, now, awaits_hints)
-        {
-            return Ok(own.weight());
+        let unread = PreparedCopy { weight: own.weight(), ..PreparedCopy::default() };
+        if own_copy == OwnCopy::CaughtUp || put.options.update != Some(UpdateAttempt::Apply) {
+            return Ok(unread);
         }
-        let (own_clock, own_weight) = (own.clock().clone(), own.weight());
+        let now = self.cluster.expiry_time().now;
+        let drops_at = |time| drops_entries(&own, now, put.value.until(), time);
+        let droppable_at =
+            drops_at(now).then(|| self.arrived_by(request, &put.key, now)).filter(|time| drops_at(*time));
+        if droppable_at.is_none() && !must_read_first(&own, now, self.cluster.has_pending_hints(self.cluster.id())) {
+            return Ok(unread);
+        }
+        let copies = request.ring.read().replicas_of(put.key.bucket());
+        let needs_majority = self.write_quorum(request, put)?.has_majority_of(copies);
+        let needs_read = needs_majority && lacks_value(&own, now);
+        let own_clock = own.clock().clone();
         drop(own);
-        let brief =
-            Request { deadline: Instant::now() + request.time_left() / READ_TIMEOUT_DIVISOR, ..request.clone() };
-        let get = GetRequest { r: Level::Quorum, pr: Level::One, ..GetRequest::new(put.key.clone()) };
-        let found = match Box::pin(Arc::clone(self).read_as(ReadFor::Write, brief, get)).await {
-            Ok(found) => found.answer.object,
+
+        let time_left = if needs_read { request.time_left() } else { request.time_left() / READ_TIMEOUT_DIVISOR };
+        let timed = Request { deadline: Instant::now() + time_left, ..request.clone() };
+        let pr = if needs_majority { Level::Quorum } else { Level::One };
+        let get = GetRequest { r: Level::Quorum, pr, ..GetRequest::new(put.key.clone()) };
+        let answer = match Box::pin(Arc::clone(self).read_as(ReadFor::Write, timed, get)).await {
+            Ok(found) => found.answer,
             Err(overloaded @ RequestError::Refused(Refusal::Overloaded)) => return Err(overloaded),
-            Err(_) => Object::default(),
+            Err(error) => return Ok(PreparedCopy { failure: needs_read.then_some(error), ..unread }),
         };
-        let weight = own_weight.max(found.weight());
-        if !own_clock.covers_all(found.clock()) {
-            self.catch_up(request, put.key.clone(), found).await?;
+        let majority = Quorum::of_read(Level::Quorum, Level::Quorum, copies).map_err(invalid)?;
+        let current_at = droppable_at.filter(|_| majority.is_met(answer.counted) && answer.left_out.is_empty());
+        let weight = unread.weight.max(answer.object.weight());
+        if !own_clock.covers_all(answer.object.clock()) {
+            self.catch_up(request, put.key.clone(), answer.object).await?;
         }
-        Ok(weight)
+        Ok(PreparedCopy { weight, current_at, failure: None })
+    }
+
+    /// A read of a majority that begins `now` sees all writes of the key that any region had acknowledged by the result.
+    fn arrived_by(&self, request: &Request, key: &ObjectKey, now: WallTime) -> WallTime {
+        if request.ring.mesh().buckets.include(key.bucket()) { self.remotes.arrived_by().min(now) } else { now }
     }
 
     /// A copy that cannot be read counts as empty here, because the write then meets the same error.

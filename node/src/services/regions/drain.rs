@@ -4,6 +4,7 @@
 //! Each step returns what is left to do, for people, or none if the writes have arrived.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -25,6 +26,8 @@ const MAX_WAIT: Duration = Duration::from_secs(10);
 /// Shorter than the timeout of a call between regions.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(12);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The least pause between the drains that updates of typed keys ask for.
+const ARRIVAL_INTERVAL: Duration = Duration::from_secs(5);
 const LINKS_CHANGED: &str = "the links have just changed";
 
 impl Regions {
@@ -40,6 +43,20 @@ impl Regions {
         }
         let left = join_all(links).await.into_iter().flatten().next();
         left.or(self.cluster.store.filler_of(bucket).map(|region| format!("{region} is still filling the bucket")))
+    }
+
+    /// Finds out up to which time the writes of another region have arrived, whenever an update needs to know that (R37).
+    pub(super) async fn note_arrivals(self: &Arc<Self>, remote: &Remote) {
+        loop {
+            remote.wants_drain.notified().await;
+            let began = self.cluster.expiry_time().now;
+            if let Ok(ring) = self.cluster.serving_ring()
+                && self.drain_link(&ring, remote, Directions::Incoming).await.is_none()
+            {
+                remote.arrived_by.store(began.0, Ordering::Relaxed);
+            }
+            tokio::time::sleep(ARRIVAL_INTERVAL).await;
+        }
     }
 
     /// Waits for all members of this region.

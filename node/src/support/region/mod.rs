@@ -16,6 +16,7 @@ pub mod survey;
 mod upload;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -24,6 +25,7 @@ use futures::stream::FuturesUnordered;
 use starling_core::clock::Clock;
 use starling_core::name::ObjectKey;
 use starling_core::report::Failure;
+use starling_core::wall::WallTime;
 use starling_proto::region::RegionError;
 use starling_storage::StoreError;
 
@@ -67,6 +69,14 @@ impl Remotes {
 
     pub fn replace(&self, remotes: Vec<Arc<Remote>>) {
         self.0.store(Arc::new(remotes));
+    }
+
+    /// A time by which the acknowledged writes of all other regions are known to have arrived. The call starts a check in
+    /// the background, so that later calls get a later time.
+    pub fn arrived_by(&self) -> WallTime {
+        let remotes = self.all();
+        remotes.iter().for_each(|remote| remote.wants_drain.notify_one());
+        WallTime(remotes.iter().map(|remote| remote.arrived_by.load(Ordering::Relaxed)).min().unwrap_or_default())
     }
 
     /// Sends writes ahead of the change log, and waits until `missing[i]` other regions have stored `versions[i]`.

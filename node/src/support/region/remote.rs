@@ -36,6 +36,10 @@ pub struct Remote {
     pub sent_objects: AtomicU64,
     /// How often this node has found all nodes of the other region in new runs.
     pub restarts: AtomicU64,
+    /// A [`WallTime`]. All writes that the other region had acknowledged by then have arrived in this region.
+    pub arrived_by: AtomicU64,
+    /// Asks for a later `arrived_by`.
+    pub wants_drain: Notify,
     pub(super) cluster: Arc<Cluster>,
     /// One upload runs in the background at a time, because the gateway keeps unfinished uploads in memory.
     pub(super) upload_turn: Mutex<()>,
@@ -65,6 +69,8 @@ impl Remote {
             sent_bytes: AtomicU64::new(0),
             sent_objects: AtomicU64::new(0),
             restarts: AtomicU64::new(0),
+            arrived_by: AtomicU64::new(0),
+            wants_drain: Notify::new(),
             cluster,
             upload_turn: Mutex::default(),
             security,
