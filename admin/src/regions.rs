@@ -6,13 +6,14 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use starling_client::{ControlClient, Error, ErrorKind};
 use starling_core::name::{BucketName, RegionName};
+use starling_core::region::LinkGaps;
 use starling_proto::control::call;
-use starling_proto::region::{LinkStatus, RegionsStatus};
+use starling_proto::region::{GAPS_TIMEOUT, LinkStatus, RegionsStatus};
 
 use crate::SilentNode;
 use crate::bucket_names::NamedBucket;
 use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
-use crate::probe::STATUS_LIMIT;
+use crate::probe::{STATUS_LIMIT, reason};
 use crate::survey::{NodeAddress, Replies, Survey};
 use crate::units::{count, millis, plural};
 
@@ -26,9 +27,15 @@ pub struct RegionsReport {
     pub buckets: Vec<String>,
     /// The links, by name.
     pub links: Vec<LinkSummary>,
-    /// What the patterns match and the links do not copy, for people: tables, strict buckets, locks, and the definitions
-    /// of indexes. Each node names at most 50.
+    /// All links are drained, and `left_out`, `different_settings` and `unchecked` are empty. False if there is no link.
+    pub complete: bool,
+    /// Up to 50 tables, strict buckets and locks in any linked region, for people. The patterns match them, but links do
+    /// not copy them.
     pub left_out: Vec<String>,
+    /// Up to 50 TTLs and indexes of linked buckets that differ between this region and another, for people.
+    pub different_settings: Vec<String>,
+    /// Why these two lists may be incomplete, for people.
+    pub unchecked: Vec<String>,
     /// The members that did not answer. They may hold further unshipped writes.
     pub silent: Vec<SilentNode>,
 }
@@ -124,27 +131,40 @@ impl Declared for RegionsReport {
 }
 
 impl Surveyed for RegionsReport {
-    type Answers = Replies<RegionsStatus>;
+    type Answers = (Replies<RegionsStatus>, LinkGaps);
 
     async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<Self::Answers, NoCluster> {
         survey.view.layout.as_ref().ok_or(NoCluster)?;
-        Ok(survey.call_each(survey.members(), |node| async move { ask_regions(&node).await }).await)
+        let replies = survey.call_each(survey.members(), |node| async move { ask_regions(&node).await });
+        Ok(tokio::join!(replies, ask_gaps(&survey.control)))
     }
 
-    fn combine(Replies { answers, silent, .. }: Self::Answers, _: Viewer<'_>) -> RegionsReport {
-        RegionsReport::new(&answers, silent)
+    fn combine((Replies { answers, silent, .. }, gaps): Self::Answers, _: Viewer<'_>) -> RegionsReport {
+        RegionsReport::new(&answers, silent, gaps)
     }
 }
 
 impl RegionsReport {
     /// Takes each answer with the name of its node.
-    pub fn new(answers: &[(String, RegionsStatus)], silent: Vec<SilentNode>) -> RegionsReport {
+    pub fn new(answers: &[(String, RegionsStatus)], silent: Vec<SilentNode>, gaps: LinkGaps) -> RegionsReport {
         let statuses = || answers.iter().map(|(_, status)| status);
         let names: BTreeSet<&RegionName> = statuses().flat_map(|status| &status.links).map(|link| &link.name).collect();
-        let links = names.into_iter().filter_map(|name| LinkSummary::new(name, answers, &silent)).collect();
+        let links: Vec<_> = names.into_iter().filter_map(|name| LinkSummary::new(name, answers, &silent)).collect();
         let buckets = distinct(statuses().flat_map(|status| &status.buckets.0).map(ToString::to_string));
-        let left_out = distinct(statuses().flat_map(|status| &status.links).flat_map(|it| it.options.left_out.clone()));
-        RegionsReport { buckets, links, left_out, silent }
+        let LinkGaps { left_out, different_settings, unchecked } = gaps;
+        let of_older_nodes = statuses().flat_map(|status| &status.links).flat_map(|it| it.options.left_out.clone());
+        let left_out = distinct(of_older_nodes.chain(left_out));
+        let has_gaps = !(left_out.is_empty() && different_settings.is_empty() && unchecked.is_empty());
+        let complete = !has_gaps && !links.is_empty() && links.iter().all(|link| link.drained);
+        RegionsReport { buckets, links, complete, left_out, different_settings, unchecked, silent }
+    }
+
+    pub fn gaps(&self) -> LinkGaps {
+        LinkGaps {
+            left_out: self.left_out.clone(),
+            different_settings: self.different_settings.clone(),
+            unchecked: self.unchecked.clone(),
+        }
     }
 
     /// None if all links are drained and no bucket is being filled.
@@ -259,6 +279,18 @@ pub(crate) async fn ask_regions(control: &ControlClient) -> Result<RegionsStatus
     }
 }
 
+/// A node that is too old for the call reports what it leaves out with its links.
+pub(crate) async fn ask_gaps(control: &ControlClient) -> LinkGaps {
+    match control.try_ask(call::link_gaps(), GAPS_TIMEOUT).await {
+        Ok(gaps) => gaps,
+        Err(error) if error.kind() == ErrorKind::Unsupported => LinkGaps::default(),
+        Err(error) => {
+            let why = format!("this region has not reported its tables and settings: {}", reason(error.into_details()));
+            LinkGaps { unchecked: vec![why], ..LinkGaps::default() }
+        }
+    }
+}
+
 fn part_of<'a>(status: &'a RegionsStatus, name: &RegionName) -> Option<&'a LinkStatus> {
     status.links.iter().find(|link| link.name == *name)
 }
@@ -294,7 +326,7 @@ mod tests {
 
     fn report<const N: usize>(statuses: [RegionsStatus; N], silent: Vec<SilentNode>) -> RegionsReport {
         let answers: Vec<_> = (1..).map(|number| format!("n{number}")).zip(statuses).collect();
-        RegionsReport::new(&answers, silent)
+        RegionsReport::new(&answers, silent, LinkGaps::default())
     }
 
     #[test]

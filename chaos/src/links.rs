@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use starling_client::{ClientError, ControlClient, Error};
 use starling_core::access::BucketPattern;
 use starling_core::name::RegionName;
-use starling_core::region::{LinkRequest, Patterns};
+use starling_core::region::{LinkOptions, LinkRequest, Patterns};
 use starling_local::Relay;
 use starling_proto::control::call;
 use starling_proto::deadline_in;
@@ -74,7 +74,7 @@ impl Wan {
     }
 }
 
-/// Lets the region of `nodes` link all buckets to the region behind `relay`.
+/// Lets the region of `nodes` link all plain buckets, whatever their settings, to the region behind `relay`.
 ///
 /// # Errors
 /// One of the regions does not answer, or the link is refused.
@@ -85,7 +85,7 @@ pub async fn link(nodes: &[String], name: RegionName, relay: SocketAddr, limit: 
     let request =
         LinkRequest { name, addresses: vec![address], buckets: Patterns([BucketPattern::ALL].into()), rate: None };
     let (control, _) = ControlClient::connect_any(nodes.iter().cloned(), limit).await?;
-    control.try_ask(call::link_region(request), limit).await.map_err(Error::into_details)
+    control.try_ask(call::link_region(request, LinkOptions::ALL_GAPS), limit).await.map_err(Error::into_details)
 }
 
 /// Waits until each node has this many links that work, and serves all linked buckets.

@@ -22,7 +22,15 @@ import { badge, heading, notice, sentence } from "./widgets.js";
  * @property {{nodes: string[], reason: string}[]} problems
  * @property {string[]} mismatches
  */
-/** @typedef {{buckets: string[], links: Link[], left_out: string[], silent: {node: string}[]}} Regions */
+/**
+ * @typedef {object} Regions
+ * @property {string[]} buckets
+ * @property {Link[]} links
+ * @property {boolean} complete
+ * @property {string[]} left_out
+ * @property {string[]} different_settings
+ * @property {{node: string}[]} silent
+ */
 
 const TONES = { up: "good", degraded: "warn", down: "bad", paused: "warn", paused_remotely: "warn" };
 
@@ -35,16 +43,24 @@ export function regions(report) {
   const silent = report.silent.map(({ node }) => node);
   return [
     heading("Regions", `replicating ${list(report.buckets)}`),
-    html("ul.rows", report.links.map(row)),
+    html(
+      "ul.rows",
+      report.links.map((link) => row(link, report.complete)),
+    ),
     report.left_out.length > 0 && notice("warn", `The links do not copy ${list(report.left_out)}.`),
+    report.different_settings.map((difference) => notice("warn", difference)),
     silent.length > 0 && notice("warn", `${list(silent)} did not answer, and may hold more unshipped writes.`),
   ];
 }
 
-/** @param {Link} link */
-function row(link) {
+/**
+ * @param {Link} link
+ * @param {boolean} isComplete
+ */
+function row(link, isComplete) {
+  const shipped = isComplete ? "everything is shipped" : "the plain buckets are shipped";
   const details = [
-    link.drained ? "everything is shipped" : `${plural(link.unshipped, "write")} unshipped`,
+    link.drained ? shipped : `${plural(link.unshipped, "write")} unshipped`,
     !link.drained && `${duration(link.lag_ms)} behind`,
     link.uncompared > 0 && `${plural(link.uncompared, "comparison")} left`,
     link.round_trip_ms !== null && `round trip ${number(link.round_trip_ms)} ms`,

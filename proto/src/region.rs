@@ -29,6 +29,9 @@ pub const REGIONS_NOT_MET: &str = "regions_not_met";
 /// The kind of the error for a bucket that another region has not filled yet.
 pub const BUCKET_FILLING: &str = "bucket_filling";
 
+/// The time that a caller of [`link_gaps`](crate::control::call::link_gaps) should allow.
+pub const GAPS_TIMEOUT: Duration = Duration::from_secs(7);
+
 /// The most bytes in a [`Packed`] before compression. A larger object is set aside.
 pub const MAX_PACKED_BYTES: usize = 30 << 20;
 
@@ -146,7 +149,7 @@ starling_core::options! {
     pub struct LinkStatusOptions {
         /// Nodes that have left, and may hold the only copies of writes. They ship nothing, so the link waits for their handoff.
         optional 1 => pub handing_off: Vec<NodeName>,
-        /// Human-readable names of this node's buckets and indexes that match the link's patterns, but are not copied.
+        /// What the link does not copy, for people. Only nodes without [`link_gaps`](crate::control::call::link_gaps) send it.
         optional 2 => pub left_out: Vec<String>,
     }
 }

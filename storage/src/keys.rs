@@ -59,10 +59,10 @@ pub(crate) fn records_of(partition: Partition, last: Option<&ObjectKey>) -> KeyR
     KeyRange::with_prefix(partition.0.to_be_bytes()).after(last)
 }
 
-/// The records of a partition that belong to buckets of this type whose names begin with `start`.
-pub(crate) fn records_of_type(partition: Partition, bucket_type: BucketType, start: &str) -> KeyRange {
+/// The records of a partition that belong to buckets of this type.
+pub(crate) fn records_of_type(partition: Partition, bucket_type: BucketType) -> KeyRange {
     let bucket_type = bucket_type.as_str().as_bytes();
-    KeyRange::with_prefix([&partition.0.to_be_bytes(), bucket_type, &[END_OF_NAME], start.as_bytes()].concat())
+    KeyRange::with_prefix([&partition.0.to_be_bytes(), bucket_type, &[END_OF_NAME]].concat())
 }
 
 /// The prefix of all records of a bucket in a partition.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use starling_core::ids::NodeId;
 use starling_core::layout::{BucketRules, FirstLayout, Layout, LayoutVersion, Member};
 use starling_core::name::BucketName;
+use starling_core::region::LinkGaps;
 use starling_core::settings::Settings;
 use starling_core::wall::WallTime;
 use starling_proto::control::{NodeMetrics, PeerProbe};
@@ -41,6 +42,7 @@ pub fn examination(probes: &[NodeProbe]) -> Examination {
         coming: None,
         names: Names::of_layout(&layout()),
         settings: Some(backed_up()),
+        link_gaps: LinkGaps::default(),
         now: NOW,
     }
 }

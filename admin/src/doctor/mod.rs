@@ -32,6 +32,7 @@ use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::layout::Layout;
+use starling_core::region::LinkGaps;
 use starling_core::settings::Settings;
 use starling_core::wall::WallTime;
 use starling_proto::control::PeerView;
@@ -42,6 +43,7 @@ use crate::clock::ClusterClock;
 use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
 use crate::names::Names;
 use crate::probe::STATUS_LIMIT;
+use crate::regions::ask_gaps;
 use crate::survey::{ComingLayout, NodeAddress, Survey};
 use crate::units::{plural, wall_time};
 
@@ -91,6 +93,7 @@ pub struct Examination {
     names: Names,
     /// The settings of all buckets, for the times of their backups. None if the node has not answered.
     settings: Option<Settings>,
+    link_gaps: LinkGaps,
     now: WallTime,
 }
 
@@ -114,10 +117,11 @@ impl Surveyed for DoctorReport {
 
     async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<Examination, NoCluster> {
         let probes = join_all(survey.peers.iter().map(|peer| NodeProbe::ask(peer, &survey.ids)));
-        let (probes, coming, settings, clock) = tokio::join!(
+        let (probes, coming, settings, link_gaps, clock) = tokio::join!(
             probes,
             survey.coming_layout(),
             survey.control.settings(STATUS_LIMIT),
+            ask_gaps(&survey.control),
             ClusterClock::read(&survey.control)
         );
         Ok(Examination {
@@ -128,6 +132,7 @@ impl Surveyed for DoctorReport {
             coming,
             names: survey.names(),
             settings: settings.ok(),
+            link_gaps,
             now: clock.map_or_else(|_| wall_time(), |clock| clock.now()),
         })
     }
@@ -212,7 +217,8 @@ fn diagnose(examination: &Examination, viewer: Viewer<'_>) -> Vec<Finding> {
     let remarks = indexes::running_builds(probes).into_iter().chain(transactions::frequent_conflicts(probes));
     let outage = tables::unavailable_catalog(probes, layout, names);
     let quorums = quorums::quorum_problems(probes, layout, settings).into_iter().map(|problem| problem.of("quorums"));
-    found.chain(quorums).chain(outage).chain(remarks).chain(regions::link_findings(probes, layout, *now)).collect()
+    let links = regions::link_findings(probes, layout, &examination.link_gaps, *now);
+    found.chain(quorums).chain(outage).chain(remarks).chain(links).collect()
 }
 
 fn findings(check: &'static str, problems: Vec<Problem>, fine: String) -> Vec<Finding> {

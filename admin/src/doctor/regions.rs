@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use starling_core::layout::Layout;
+use starling_core::region::LinkGaps;
 use starling_core::wall::WallTime;
 use starling_proto::conditions::EXPIRY_WARNING;
 
@@ -19,8 +20,8 @@ const MAX_LAG: Duration = Duration::from_secs(60);
 const MAX_CLOCK_OFFSET_MS: u64 = 500;
 
 /// A cluster without links has no findings.
-pub fn link_findings(probes: &[NodeProbe], layout: Option<&Layout>, now: WallTime) -> Vec<Finding> {
-    let RegionsReport { links, left_out, silent, .. } = report_of(probes, layout);
+pub fn link_findings(probes: &[NodeProbe], layout: Option<&Layout>, gaps: &LinkGaps, now: WallTime) -> Vec<Finding> {
+    let RegionsReport { links, left_out, different_settings, silent, .. } = report_of(probes, layout, gaps);
     if links.is_empty() {
         return Vec::new();
     }
@@ -31,16 +32,19 @@ pub fn link_findings(probes: &[NodeProbe], layout: Option<&Layout>, now: WallTim
         )
     });
     let expiring = links.iter().filter_map(|link| expiring_certificate(&link.region, probes, now));
-    let left_out = describe_left_out(&left_out).map(|finding| {
-        Problem::warning(finding, "protect tables and strict buckets with backups, and create indexes in each region")
+    let left_out = describe_left_out(&left_out)
+        .map(|finding| Problem::warning(finding, "protect tables and strict buckets with backups"));
+    let differences = different_settings.into_iter().map(|finding| {
+        Problem::warning(finding, "make the regions equal with `starling bucket set` and `starling index create`")
     });
-    let problems = links.iter().flat_map(link_problems).chain(expiring).chain(unreported).chain(left_out).collect();
+    let gaps = left_out.into_iter().chain(differences);
+    let problems = links.iter().flat_map(link_problems).chain(expiring).chain(unreported).chain(gaps).collect();
     let names: Vec<&str> = links.iter().map(|link| link.region.as_str()).collect();
     findings("regions", problems, format!("writes reach {}", names.join(", ")))
 }
 
 /// Leaves out the members that do not serve, because other checks report them.
-fn report_of(probes: &[NodeProbe], layout: Option<&Layout>) -> RegionsReport {
+fn report_of(probes: &[NodeProbe], layout: Option<&Layout>, gaps: &LinkGaps) -> RegionsReport {
     let is_member = |probe: &&NodeProbe| layout.is_some_and(|layout| layout.member(probe.peer.node).is_some());
     let (mut answers, mut silent) = (Vec::new(), Vec::new());
     for probe in probes.iter().filter(is_member).filter(|probe| probe.serves()) {
@@ -50,7 +54,7 @@ fn report_of(probes: &[NodeProbe], layout: Option<&Layout>) -> RegionsReport {
             Err(reason) => silent.push(SilentNode { node, reason }),
         }
     }
-    RegionsReport::new(&answers, silent)
+    RegionsReport::new(&answers, silent, gaps.clone())
 }
 
 /// Names only the node whose certificate expires first, because the nodes usually share one certificate.

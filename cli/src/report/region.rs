@@ -63,6 +63,7 @@ impl Report for RegionsReport {
             show_links(&self.links, page);
             page.labelled("buckets:", Tone::Faint, self.buckets.join(", "));
             describe_left_out(&self.left_out).into_iter().for_each(|text| page.labelled("left out:", Tone::Warn, text));
+            self.different_settings.iter().for_each(|text| page.labelled("settings:", Tone::Warn, text));
         }
         self.links.iter().for_each(|link| show_remarks(link, page));
         show_silent(&self.silent, page);
@@ -130,6 +131,8 @@ fn show_remarks(link: &LinkSummary, page: &mut Page) {
 
 #[cfg(test)]
 pub mod tests {
+    use starling_core::region::LinkGaps;
+
     use super::*;
     use crate::examples::regions;
     use crate::report::tests::silent;
@@ -140,7 +143,7 @@ pub mod tests {
             link.problem = Some("timed out".to_owned());
         });
         let filling = regions(|part| (part.link.filling, part.filled) = (["carts".parse().unwrap()].into(), Some(3)));
-        RegionsReport::new(&[("n1".to_owned(), filling), ("n2".to_owned(), behind)], silent("n3"))
+        RegionsReport::new(&[("n1".to_owned(), filling), ("n2".to_owned(), behind)], silent("n3"), LinkGaps::default())
     }
 
     pub fn linked() -> LinkReport {

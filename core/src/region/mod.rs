@@ -4,7 +4,7 @@
 //! [`Object::merge`](crate::object::Object::merge) does the rest.
 //!
 //! - `mesh.rs` has the links of a region, which are part of its ring. `profile.rs` checks that two regions fit together,
-//!   and `admission.rs` that a link damages no data.
+//!   and `admission.rs` that a link damages no data. `gaps.rs` finds what a link would not copy.
 //! - `shipping.rs` decides what a node sends. `backlog.rs` tracks what the node has not sent yet.
 //! - `window.rs` fits the calls to the speed of the link.
 //! - `comparison.rs` finds what the change logs have missed.
@@ -21,6 +21,7 @@
 mod admission;
 mod backlog;
 mod comparison;
+mod gaps;
 mod mesh;
 mod profile;
 mod shipping;
@@ -30,6 +31,7 @@ mod window;
 pub use self::admission::{Fills, LinkCheck};
 pub use self::backlog::{Lane, MAX_SET_ASIDE, SetAside};
 pub use self::comparison::{Descent, LastComparison, comparison_order, filled_partitions};
+pub use self::gaps::{LinkGaps, LinkOptions, Unreplicated};
 pub use self::mesh::{
     LinkChange, LinkError, LinkRequest, LinkStanding, MAX_ADDRESSES, MAX_PATTERNS, MAX_REGIONS, MIN_RATE, Mesh,
     Patterns, RegionId, RegionLink,

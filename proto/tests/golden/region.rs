@@ -7,8 +7,8 @@ use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::keyring::{Generation, SecretKey};
 use starling_core::name::RegionName;
 use starling_core::region::{
-    Findings, Holding, Inventory, LinkChange, LinkRequest, LinkStanding, Mesh, Patterns, Priority, Profile, Question,
-    RegionId, RegionLink, Ticket, Undelivered,
+    Findings, Holding, Inventory, LinkChange, LinkGaps, LinkOptions, LinkRequest, LinkStanding, Mesh, Patterns,
+    Priority, Profile, Question, RegionId, RegionLink, Ticket, Undelivered, Unreplicated,
 };
 use starling_core::report::Failure;
 use starling_core::ring::{Epoch, LogDecree};
@@ -37,7 +37,7 @@ pub fn add_operator_calls(calls: &mut Examples) {
     calls.add(&call::regions(), &RegionsStatus { buckets: patterns(), partitions: 8, links: vec![status()] });
     // The test of permissions sends this request to a real node. Without an address, that node dials nobody.
     let request = LinkRequest { name: name(), addresses: Vec::new(), buckets: patterns(), rate: Some(1 << 20) };
-    calls.add(&call::link_region(request), &Ok(()));
+    calls.add(&call::link_region(request, LinkOptions::default()), &Ok(()));
     calls.add(&call::change_link(name(), LinkChange::Resume), &Ok(()));
     calls.add(&call::unlink_region(name()), &Ok(()));
     let position = |number| Some(LogPosition { run: 4, number });
@@ -70,6 +70,11 @@ pub fn add_link_calls(calls: &mut Examples) {
     let upload = UploadId { sender: NodeId(3), priority: Priority::Awaited, length: 9, checksum: 7 };
     calls.add(&call::link_upload(ID, UploadPart { upload, offset: 2, bytes: bytes("zstd") }), &Ok(6));
     calls.add(&call::link_ship_upload(ID, shipment, upload), &Ok(vec![Ok(())]));
+    let [left_out, different_settings, unchecked] = ["a", "b", "c"].map(|text| vec![text.to_owned()]);
+    calls.add(&call::link_gaps(), &Ok(LinkGaps { left_out, different_settings, unchecked }));
+    let ttls = [(bucket(), Duration::from_secs(3))].into();
+    let unreplicated = Unreplicated { buckets: [bucket()].into(), ttls, ..Unreplicated::default() };
+    calls.add(&call::link_unreplicated(patterns()), &Ok(unreplicated));
 }
 
 pub fn add_control_parts(table: &mut Table) {
@@ -110,6 +115,9 @@ pub fn add_control_parts(table: &mut Table) {
     table.heading("regions: LinkStatusOptions");
     table.row("handing_off", &LinkStatusOptions { handing_off: vec!["n4".parse().unwrap()], ..Default::default() });
     table.row("left_out", &LinkStatusOptions { left_out: vec![text()], ..Default::default() });
+    table.heading("regions: LinkOptions");
+    table.row("plain_only", &LinkOptions { plain_only: true, own_settings: false });
+    table.row("own_settings", &LinkOptions { plain_only: false, own_settings: true });
 }
 
 pub fn peer_calls() -> Vec<(Request, Response)> {

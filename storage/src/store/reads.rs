@@ -151,26 +151,7 @@ impl Store {
         only: Option<BucketType>,
         limit: usize,
     ) -> Result<Vec<BucketName>, StoreError> {
-        let range =
-            only.map_or_else(|| keys::records_of(partition, None), |it| keys::records_of_type(partition, it, ""));
-        self.buckets_in(partition, range, limit)
-    }
-
-    /// Like [`Store::buckets`], for the buckets of a type whose names begin with `start`.
-    ///
-    /// # Errors
-    /// As for [`Store::buckets`].
-    pub fn buckets_named(
-        &self,
-        partition: Partition,
-        bucket_type: BucketType,
-        start: &str,
-        limit: usize,
-    ) -> Result<Vec<BucketName>, StoreError> {
-        self.buckets_in(partition, keys::records_of_type(partition, bucket_type, start), limit)
-    }
-
-    fn buckets_in(&self, partition: Partition, range: KeyRange, limit: usize) -> Result<Vec<BucketName>, StoreError> {
+        let range = only.map_or_else(|| keys::records_of(partition, None), |it| keys::records_of_type(partition, it));
         self.serving_layout()?;
         let mut rest = Some(range);
         let mut buckets = Vec::new();

@@ -9,7 +9,7 @@ use starling_proto::region::BUCKET_FILLING;
 use starling_tests::{Cluster, PATIENT_NODES, eventually, previous_release};
 
 use super::*;
-use crate::regions::{drained, link, wait_for_links};
+use crate::regions::{drained, link, link_with_own_settings, wait_for_links};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_four_types_have_queries_with_contexts_and_ttls_and_a_collected_key_can_return() {
@@ -85,7 +85,7 @@ async fn an_index_has_the_keys_and_siblings_that_a_link_brings_during_and_after_
     link(&us, "eu", &eu).await;
     in_us.begin_index("i", Source::of_fields(["colour"]).unwrap()).await.unwrap();
     assert_eq!(in_us.query("i").await.unwrap_err().code(), Some(BUCKET_FILLING));
-    link(&eu, "us", &us).await;
+    link_with_own_settings(&eu, "us", &us).await;
     wait_for_links(&us, "the fill has ended", |link| link.link.filling.is_empty()).await;
     assert_eq!(in_us.query("i").await.unwrap_err().code(), Some("index_building"));
 

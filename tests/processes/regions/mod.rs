@@ -4,6 +4,7 @@ mod chaos;
 mod clients;
 mod commands;
 mod draining;
+mod expiry;
 mod guards;
 mod left_out;
 mod limits;
@@ -17,7 +18,7 @@ mod status;
 
 use std::time::Duration;
 
-use starling_core::region::{LinkChange, LinkRequest, Patterns};
+use starling_core::region::{LinkChange, LinkOptions, LinkRequest, Patterns};
 use starling_proto::control::{Call, ControlError, call};
 use starling_proto::region::LinkStatus;
 use starling_tests::{Cluster, PATIENT_NODES, eventually, level, texts};
@@ -28,6 +29,12 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// Links the buckets `carts*`, in one direction.
 pub async fn link(one: &Cluster, name: &str, other: &Cluster) {
     try_link(one, name, other).await.unwrap();
+}
+
+/// Like [`link`], although the regions have different TTLs or indexes.
+pub async fn link_with_own_settings(one: &Cluster, name: &str, other: &Cluster) {
+    let options = LinkOptions { own_settings: true, plain_only: false };
+    ask(one, call::link_region(link_request(name, other, "carts*"), options)).await.unwrap();
 }
 
 /// The regions eu and us.
@@ -70,8 +77,12 @@ async fn try_link(one: &Cluster, name: &str, other: &Cluster) -> Result<(), Cont
 }
 
 async fn try_link_buckets(one: &Cluster, name: &str, other: &Cluster, pattern: &str) -> Result<(), ControlError> {
+    ask(one, call::link_region(link_request(name, other, pattern), LinkOptions::default())).await
+}
+
+fn link_request(name: &str, other: &Cluster, pattern: &str) -> LinkRequest {
     let (addresses, buckets) = (vec![other.address(1).to_owned()], Patterns([pattern.parse().unwrap()].into()));
-    ask(one, call::link_region(LinkRequest { name: name.parse().unwrap(), addresses, buckets, rate: None })).await
+    LinkRequest { name: name.parse().unwrap(), addresses, buckets, rate: None }
 }
 
 /// Checks that all nodes have adopted the change when the call returns.

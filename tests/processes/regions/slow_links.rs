@@ -37,7 +37,9 @@ impl SlowLink {
         });
         link(us, "eu", eu).await;
         let (name, buckets) = ("us".parse().unwrap(), Patterns(["carts*".parse().unwrap()].into()));
-        ask(eu, call::link_region(LinkRequest { name, addresses, buckets, rate: None })).await.unwrap();
+        ask(eu, call::link_region(LinkRequest { name, addresses, buckets, rate: None }, LinkOptions::default()))
+            .await
+            .unwrap();
         SlowLink { rate, _accepting: accepting }
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use starling_client::{Bucket, ControlClient};
 use starling_core::layout::BucketRules;
 use starling_core::object::SiblingMode;
-use starling_core::region::{LinkChange, LinkRequest, Patterns};
+use starling_core::region::{LinkChange, LinkOptions, LinkRequest, Patterns};
 use starling_proto::access::AccessCommand;
 use starling_proto::call_within;
 use starling_proto::control::{ControlChannel, call};
@@ -173,7 +173,7 @@ async fn link(one: &Cluster, name: &str, other: &Cluster, pattern: &str) -> Resu
     let (name, addresses) = (name.parse().unwrap(), other.addresses().to_vec());
     let request = LinkRequest { name, addresses, buckets: patterns(pattern), rate: None };
     let control = one.control(1).await.unwrap();
-    control.try_ask(call::link_region(request), WITHIN).await.map_err(|error| error.to_string())
+    control.try_ask(call::link_region(request, LinkOptions::default()), WITHIN).await.map_err(|error| error.to_string())
 }
 
 /// Waits until the oldest stored key of the other region has this generation.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use starling_core::ids::ClusterId;
-use starling_core::region::{LinkRequest, Patterns, RegionId};
+use starling_core::region::{LinkOptions, LinkRequest, Patterns, RegionId};
 use starling_core::settings::SettingsChecksum;
 use starling_gossip::{Announcement, Gossip, HintTargets, Settings, ShortText, Standing, Timing};
 use starling_proto::call_within;
@@ -55,7 +55,10 @@ async fn a_region_without_ordered_buckets_is_refused_in_both_directions_with_the
     let node = NodeIdentity { node: n2.node, name: n2.name, run: n2.run };
     answer_hellos(cluster.address(2), OF_C5A66C9, Some(region.cluster), node);
     let addresses = vec![cluster.address(2).to_owned()];
-    let request = call::link_region(LinkRequest { name: "us".parse().unwrap(), addresses, buckets, rate: None });
+    let request = call::link_region(
+        LinkRequest { name: "us".parse().unwrap(), addresses, buckets, rate: None },
+        LinkOptions::default(),
+    );
     let refused = cluster.control(1).await.unwrap().try_ask(request, WITHIN).await.unwrap_err();
     assert!(refused.to_string().contains(UPGRADE_PATH), "{refused}");
 }

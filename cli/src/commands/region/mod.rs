@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
-use starling_admin::regions::describe_left_out;
+use starling_admin::regions::RegionsReport;
 use starling_core::access::BucketPattern;
 use starling_core::name::RegionName;
-use starling_core::region::{LinkChange, LinkError, LinkRequest, MIN_RATE, Patterns};
+use starling_core::region::{LinkChange, LinkError, LinkOptions, LinkRequest, MIN_RATE, Patterns};
 use starling_proto::control::{Call, ControlError, call};
 
 use crate::args::Global;
@@ -35,7 +35,10 @@ Examples:
   starling region link us --to us1:7401,us2:7401 --bandwidth 20MiB
 
 Run it in each region, for each other region, with the same buckets. Run it again to change the addresses or to add buckets. All \
-links of a region replicate the same buckets, and a bucket cannot be taken out again. Strict buckets and locks are never linked.";
+links of a region replicate the same buckets, and a bucket cannot be taken out again.
+
+Links do not copy tables, strict buckets, locks, or the TTLs and indexes of buckets. A link is refused if its patterns match \
+such a bucket in either region, or if the TTLs or indexes differ.";
 
 const PAUSE_EXAMPLES: &str = "\
 Examples:
@@ -98,6 +101,9 @@ enum RegionCommand {
         /// Do not ask for confirmation
         #[arg(long, short)]
         yes: bool,
+        /// Unlink although the region is still filling buckets here, which then lack keys
+        #[arg(long)]
+        allow_incomplete: bool,
     },
     Tail(tail::TailArgs),
 }
@@ -117,6 +123,24 @@ struct LinkArgs {
     /// The bytes per second that all nodes together may send, such as 20MiB
     #[arg(long, value_name = "SIZE", value_parser = parse_bandwidth)]
     bandwidth: Option<u64>,
+    #[command(flatten)]
+    accepted: AcceptedGaps,
+}
+
+#[derive(Debug, Args)]
+struct AcceptedGaps {
+    /// Accept that tables, strict buckets and locks stay in their region, although the patterns match them
+    #[arg(long)]
+    plain_only: bool,
+    /// Accept that a linked bucket has another TTL or other indexes in another region
+    #[arg(long)]
+    own_settings: bool,
+}
+
+impl AcceptedGaps {
+    fn options(&self) -> LinkOptions {
+        LinkOptions { plain_only: self.plain_only, own_settings: self.own_settings }
+    }
 }
 
 pub async fn run(args: RegionArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
@@ -126,18 +150,18 @@ pub async fn run(args: RegionArgs, global: &Global, out: &Out) -> Result<ExitCod
         RegionCommand::Pause { name } => change_link(name, LinkChange::Pause, global, out).await,
         RegionCommand::Resume { name } => change_link(name, LinkChange::Resume, global, out).await,
         RegionCommand::Limit { name, limit } => change_link(name, limit, global, out).await,
-        RegionCommand::Unlink { name, yes } => unlink(name, yes, global, out).await,
+        RegionCommand::Unlink { name, yes, allow_incomplete } => unlink(name, yes, allow_incomplete, global, out).await,
         RegionCommand::Tail(args) => tail::run(args, global, out).await,
     }?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn link(LinkArgs { name, to, patterns, bandwidth }: LinkArgs, global: &Global, out: &Out) -> Result<(), Failure> {
-    let (region, buckets) = (name.to_string(), Patterns(patterns.into_iter().collect()));
-    commit(call::link_region(LinkRequest { name, addresses: to, buckets, rate: bandwidth }), global).await?;
-    // The link exists by now, so a failure to read its status must not fail the command.
-    let left_out = status::look(global).await.ok().and_then(|report| describe_left_out(&report.left_out));
-    left_out.into_iter().for_each(|warning| out.warn(warning));
+async fn link(args: LinkArgs, global: &Global, out: &Out) -> Result<(), Failure> {
+    let LinkArgs { name, to, patterns, bandwidth, accepted } = args;
+    let region = name.to_string();
+    let request =
+        LinkRequest { name, addresses: to, buckets: Patterns(patterns.into_iter().collect()), rate: bandwidth };
+    commit(call::link_region(request, accepted.options()), global).await?;
     out.print(&LinkReport { region, action: LinkAction::Linked })
 }
 
@@ -146,9 +170,18 @@ async fn change_link(name: RegionName, change: LinkChange, global: &Global, out:
     out.print(&LinkReport { region: name.to_string(), action: change.into() })
 }
 
-async fn unlink(name: RegionName, is_confirmed: bool, global: &Global, out: &Out) -> Result<(), Failure> {
+async fn unlink(
+    name: RegionName,
+    is_confirmed: bool,
+    allow_incomplete: bool,
+    global: &Global,
+    out: &Out,
+) -> Result<(), Failure> {
+    let mut report = status::look(global).await?;
+    if !allow_incomplete {
+        refuse_unfinished_fill(&name, &report)?;
+    }
     if !is_confirmed {
-        let mut report = status::look(global).await?;
         report.links.retain(|link| link.region == name.as_str());
         if report.links.is_empty() {
             return Err(Failure::new(Kind::Refused, LinkError::Unknown(name).to_string()));
@@ -158,15 +191,19 @@ async fn unlink(name: RegionName, is_confirmed: bool, global: &Global, out: &Out
             "{name} will not get the unshipped writes, and can only come back as a new, empty cluster. Only \
              `starling region status` in {name} shows the writes that this region lacks"
         ));
-        if report.links.iter().any(|link| link.filling.is_some()) {
-            out.warn(
-                "unless another region completes the fill, this region will serve these buckets with keys missing",
-            );
-        }
         confirm(&format!("Unlink {name}?"), out)?;
     }
     commit(call::unlink_region(name.clone()), global).await?;
     out.print(&LinkReport { region: name.to_string(), action: LinkAction::Unlinked })
+}
+
+/// Another link would take the fill over. Without one, the buckets would be served with keys missing.
+fn refuse_unfinished_fill(name: &RegionName, report: &RegionsReport) -> Result<(), Failure> {
+    let [only] = report.links.as_slice() else { return Ok(()) };
+    let Some(fill) = only.filling.as_ref().filter(|_| only.region == name.as_str()) else { return Ok(()) };
+    Err(Failure::new(Kind::Refused, format!("nothing was done: {name} is still {}", fill.describe())).hint(
+        "wait with `starling region status --wait`, or pass --allow-incomplete to serve the keys that have arrived",
+    ))
 }
 
 async fn commit(change: Call<Result<(), ControlError>>, global: &Global) -> Result<(), Failure> {

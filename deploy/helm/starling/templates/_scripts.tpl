@@ -17,6 +17,12 @@ Takes the root context, and the name of the region. The result is empty if there
 {{- $grants = printf "%s 'replicate:%s'" $grants . }}
 {{- $buckets = printf "%s --bucket='%s'" $buckets . }}
 {{- end }}
+{{- if $values.regions.plainOnly }}
+{{- $buckets = print $buckets " --plain-only" }}
+{{- end }}
+{{- if $values.regions.ownSettings }}
+{{- $buckets = print $buckets " --own-settings" }}
+{{- end }}
 {{- $steps := list }}
 {{- if $values.tls.enabled }}
 {{- $steps = printf "retry starling role set %s%s" $user $grants | append $steps }}

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join_all, select_ok};
 use starling_core::name::RegionName;
-use starling_core::region::{Inventory, LinkChange, LinkCheck, LinkError, LinkRequest, Mesh, Patterns, Profile};
+use starling_core::region::{
+    Inventory, LinkChange, LinkCheck, LinkError, LinkOptions, LinkRequest, Mesh, Patterns, Profile,
+};
 use starling_core::ring::{Epoch, LogDecree};
 use starling_proto::call_within;
 use starling_proto::control::{ControlError, call};
@@ -26,11 +28,15 @@ const ADOPTION_TIMEOUT: Duration = Duration::from_secs(20);
 const ADOPTION_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Regions {
-    pub(crate) async fn link(&self, request: LinkRequest) -> Result<(), ControlError> {
+    pub(crate) async fn link(&self, request: LinkRequest, options: &LinkOptions) -> Result<(), ControlError> {
         let ring = self.cluster.serving_ring().map_err(|not| invalid(not.reason))?;
         let check = self.prepare_check(ring.mesh(), &request).await?;
         let (id, fills) = (check.other.profile.id, check.admit().map_err(invalid)?);
         let expected = ring.mesh().clone().linked(request.clone(), id, ring.epoch(), &fills).map_err(invalid)?;
+        // New addresses for an existing link join no data, and may be urgent.
+        if check.adds_buckets || !ring.mesh().links.contains_key(&request.name) {
+            self.check_gaps(&request, &expected.buckets, options).await?;
+        }
         for bucket in check.copied() {
             self.mark_copied(bucket).await?;
         }

@@ -3,15 +3,15 @@
 //! For each link, this node runs a [`Sender`], which follows the change log (`log_shipping.rs`) and compares hash trees
 //! (`comparison.rs`). `gateway.rs` receives what other regions send. `linking.rs` changes the links, `fill.rs` opens the
 //! buckets of a new region, and `tail.rs` sends the last writes of a region that was unlinked. `uploads.rs` collects the parts
-//! of large objects. `copies.rs` and `drain.rs` keep restores and imports from duplicating values. `left_out.rs` names what
+//! of large objects. `copies.rs` and `drain.rs` keep restores and imports from duplicating values. `gaps.rs` finds what
 //! the links do not copy.
 
 mod comparison;
 mod copies;
 mod drain;
 mod fill;
+mod gaps;
 mod gateway;
-mod left_out;
 mod linking;
 mod log_shipping;
 mod sender;
@@ -95,14 +95,6 @@ impl Regions {
             is_counted &= sender.measure().await;
         }
         let mut status = self.status();
-        if let Some(ring) = self.cluster.store.ring().filter(|_| !status.links.is_empty()) {
-            let found = self.cluster.store.read(move |store| left_out::left_out(store, &ring)).await;
-            let found = found.unwrap_or_else(|error| {
-                tracing::warn!(%error, "cannot list what the links leave out");
-                vec![format!("the strict buckets and tables of {}, which cannot list them", self.cluster.config.name)]
-            });
-            status.links.iter_mut().for_each(|link| link.options.left_out.clone_from(&found));
-        }
         if !is_counted {
             // The uncounted part of the log may hold changes, so the links must not look drained.
             status.links.iter_mut().for_each(|link| link.unconfirmed = link.unconfirmed.max(1));
@@ -133,7 +125,8 @@ impl Regions {
                 sender.ship_log().boxed(),
                 sender.compare_regularly().boxed(),
                 regions.watch_fill(&sender).boxed(),
-                regions.send_marks(&sender.remote).boxed(),
+                futures::future::join(regions.send_marks(&sender.remote), regions.note_arrivals(&sender.remote))
+                    .boxed(),
             );
             tokio::select! {
                 () = ended.cancelled() => {}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use starling_core::clock::Clock;
 use starling_core::name::{ObjectKey, RegionName};
-use starling_core::region::{LinkRequest, Patterns};
+use starling_core::region::{LinkOptions, LinkRequest, Patterns};
 use starling_proto::control::call;
 use starling_proto::region::LinkStatus;
 
@@ -144,5 +144,5 @@ pub(super) async fn link_all(network: &NetworkHandle, region: &Region, deadline:
 
 async fn link(network: &NetworkHandle, request: LinkRequest) -> Result<(), String> {
     let control = control_of(network, 0).await?;
-    control.try_ask(call::link_region(request), TIMEOUT).await.map_err(|error| error.to_string())
+    control.try_ask(call::link_region(request, LinkOptions::ALL_GAPS), TIMEOUT).await.map_err(|error| error.to_string())
 }

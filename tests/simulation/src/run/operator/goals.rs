@@ -8,7 +8,7 @@ use starling_client::ring_change;
 use starling_core::change::Change;
 use starling_core::layout::BucketRules;
 use starling_core::object::SiblingMode;
-use starling_core::region::{LinkChange, LinkRequest};
+use starling_core::region::{LinkChange, LinkOptions, LinkRequest};
 use starling_core::ring::{Phase, Ring};
 use starling_proto::control::call;
 
@@ -105,7 +105,7 @@ impl Command {
     pub(super) async fn send(self, network: &NetworkHandle, node: usize) -> Result<(), String> {
         let control = control_of(network, node).await?;
         let call = match self {
-            Command::Link(request) => call::link_region(request),
+            Command::Link(request) => call::link_region(request, LinkOptions::ALL_GAPS),
             Command::ChangeLink(other, change) => call::change_link(region_name(other), change),
             Command::Unlink(other) => call::unlink_region(region_name(other)),
             Command::ChangeRing(change) => {
