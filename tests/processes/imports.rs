@@ -3,6 +3,8 @@
 use serde_json::json;
 use starling_tests::{Cluster, Starling, eventually, text, texts};
 
+use crate::tables::create_table;
+
 const READINGS: &str = "device,at,celsius\na,1,20\nb,1,21\na,2,22\n";
 const FIRST_PAGE: &str = r#"{"Items":[{"key":{"S":"a"}}],"Count":1,"ScannedCount":1,"NextToken":"x"}"#;
 const LAST_PAGE: &str = r#"{"Items":[{"key":{"S":"b"}}],"Count":1,"ScannedCount":1}"#;
@@ -31,6 +33,18 @@ async fn an_import_refuses_each_finding_before_its_first_write_and_the_named_opt
     }
     let pages = [starling.file("1.json", FIRST_PAGE), starling.file("2.json", LAST_PAGE)];
     assert_eq!(starling.json(0, &["import", "pages", &pages[0], &pages[1]])["stored"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_under_the_name_of_a_table_needs_a_type() {
+    let cluster = Cluster::start(1).await;
+    let starling = Starling::of(&cluster);
+    create_table(&cluster.patient_client().await, "orders", &[("key", "S")]).await;
+    let file = starling.file("orders.json", LAST_PAGE);
+    let refused = starling.error(1, &["import", "orders", &file]);
+    assert!(text(&refused["hint"]).contains("--type tables"), "{refused}");
+    assert_eq!(starling.run(&["keys", "orders", "--type", "default"]).text(), "");
+    assert_eq!(starling.json(0, &["import", "orders", &file, "--type", "default"])["stored"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -25,6 +25,7 @@ pub enum Allowance {
     KeyOrder,
     TotalRow,
     BucketName,
+    Unmarked,
 }
 
 /// A reason to refuse an import.

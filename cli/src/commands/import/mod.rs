@@ -34,6 +34,7 @@ use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use starling_admin::clock::ClusterClock;
 use starling_client::DEFAULT_BULK_CONCURRENCY;
+use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
 use starling_core::quorum::Level;
 use starling_core::wall::Lifetime;
@@ -189,7 +190,7 @@ pub struct ImportArgs {
     pr: Level,
     #[command(flatten)]
     sloppy: Sloppy,
-    /// Import in spite of these findings of the check, separated by commas
+    /// Import in spite of these findings, separated by commas
     #[arg(long, value_name = "FINDINGS", value_delimiter = ',')]
     allow: Vec<Allowance>,
     /// Import an export that may be incomplete, or a DynamoDB scan without its last page
@@ -240,8 +241,10 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     let session = Session::open(global, args.timeout).await?;
     session.check_read(&bucket, args.r, args.pr)?;
     session.check_write(&bucket, args.write.w, args.write.pw)?;
-    if format == RecordFormat::Jsonl {
-        other_types::note_table(&bucket, &session, out).await;
+    // The header of an export says that it is meant for a plain bucket.
+    if format != RecordFormat::Export && args.bucket.bucket_type.is_none() && !args.verify {
+        refuse_table(&bucket, &session).await?;
+        args.bucket.check_implied(global, &session).await?;
     }
     let overwrites = session.layout().rules(&bucket).mode == SiblingMode::LastWriteWins;
     if format == RecordFormat::Export && overwrites && !args.verify {
@@ -251,7 +254,8 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     let has_times = format == RecordFormat::Export || bucket.properties().dates_requests();
     let clock = if has_times { clock::read(global, out).await? } else { ClusterClock::local() };
     let writes_copies = format == RecordFormat::Export && bucket.properties().is_linked && !args.verify;
-    let has_linked_counters = writes_copies && regions::prepare(&bucket, global, out).await?;
+    let has_linked_counters =
+        writes_copies && regions::prepare(&bucket, args.allow.contains(&Allowance::Unmarked), global).await?;
     let import = Import::begin(&args, files.clone(), check.duplicates, &session, out)?;
     let code = import.run(&args, &session, clock, out).await?;
     if has_linked_counters && code == ExitCode::SUCCESS {
@@ -293,6 +297,15 @@ async fn key_schema(args: &ImportArgs, global: &Global) -> Result<Option<KeySche
     )?;
     let session = Session::open(global, args.timeout).await?;
     Ok(Some(describe(&bucket, &session, args.timeout).await?.key))
+}
+
+/// Fails if a table has the name of this plain bucket. A table that waits for its first import has no keys yet.
+async fn refuse_table(bucket: &BucketName, session: &Session) -> Result<(), Failure> {
+    if describe(bucket, session, other_types::TIMEOUT).await.is_err() {
+        return Ok(());
+    }
+    Err(Failure::failed(format!("nothing was imported: {bucket} is the name of a table"))
+        .hint("use `--type tables` for the table, or `--type default` for a separate plain bucket"))
 }
 
 /// After the import has refused its files, suggests a table with the bucket's name. Connects only if the paths look

@@ -17,7 +17,7 @@ use starling_proto::region::{DRAIN_TIMEOUT, Directions};
 use crate::args::Global;
 use crate::connect::member::MemberConnection;
 use crate::connect::session::Session;
-use crate::output::{Failure, Intent, Kind, Out};
+use crate::output::{Failure, Intent, Kind};
 
 const MARK_TIMEOUT: Duration = Duration::from_secs(30);
 /// No further wait for the links begins after this time.
@@ -29,7 +29,7 @@ const KEYS_AT_ONCE: usize = 1000;
 /// the originals that are on their way, because the import keeps only the counters that it can read.
 ///
 /// Returns whether the bucket has linked counters, which need [`check_counters`] after the import.
-pub async fn prepare(bucket: &BucketName, global: &Global, out: &Out) -> Result<bool, Failure> {
+pub async fn prepare(bucket: &BucketName, allows_unmarked: bool, global: &Global) -> Result<bool, Failure> {
     let member = MemberConnection::open(global, STATUS_LIMIT).await?;
     let has_counters = bucket.properties().has_counters();
     let left = match mark(&member.control, bucket).await {
@@ -46,8 +46,7 @@ pub async fn prepare(bucket: &BucketName, global: &Global, out: &Out) -> Result<
         // The writes report a missing permission themselves.
         Err(error) if error.kind() == ErrorKind::Denied => Ok(false),
         Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Invalid) => {
-            out.warn(format!("if another region has the exported values, a link may duplicate them: {error}"));
-            Ok(false)
+            check_unmarked(&error, allows_unmarked).map(|()| false)
         }
         Err(error) => Err(member.failure(error.into_details(), Intent::Read)),
     }
@@ -96,6 +95,14 @@ fn next_keys(export: &mut Source) -> Result<(Vec<u64>, Vec<Bytes>), Failure> {
         keys.extend(record.content.ok().map(|content| (record.line, content.key)));
     }
     Ok(keys.into_iter().unzip())
+}
+
+fn check_unmarked(error: &Error, is_allowed: bool) -> Result<(), Failure> {
+    if is_allowed {
+        return Ok(());
+    }
+    Err(Failure::failed(format!("nothing was imported, because the bucket cannot be marked as a copy: {error}"))
+        .hint("pass `--allow unmarked` if the bucket will never be linked to a region that has the exported values"))
 }
 
 fn undrained(consequence: &str, left: &str) -> Failure {
