@@ -9,7 +9,7 @@
 //! 3. The condition of a conditional write has to hold on this copy.
 //! 4. The write gets the next dot of this replica (R2), and a timestamp greater than all that it supersedes (R6).
 //! 5. The new sibling replaces the siblings that the writer's context covers. The [`ValueKind`] can widen this: a
-//!    last-write-wins write replaces all siblings that the coordinator holds (R6).
+//!    last-write-wins write replaces all siblings that the coordinator holds (R6), unless it may be a late attempt (R38).
 //! 6. The limits on siblings and object size are checked (R14).
 //!
 //! A write of a counter, a set or a map takes the same steps, with the rules of [`crate::datatype`].
@@ -159,7 +159,7 @@ pub fn coordinate(
     let sibling = Sibling { dot, stamp, request: write.request, value_hash, value: write.value };
     let trace = sibling.trace();
     // This may be a late attempt that other replicas will drop, so the values that its writer has not seen must stay.
-    let may_be_dropped = object.may_have_crowded_out(write.request) && has_room_for(object, &sibling, limits);
+    let may_be_dropped = !write.is_retry && object.may_be_late(write.request) && has_room_for(object, &sibling, limits);
     let superseded = if may_be_dropped { write.seen } else { write.kind.superseded(object, write.seen) };
     let mut after = object.clone();
     after.supersede(&superseded, sibling);

@@ -19,6 +19,9 @@ use crate::ids::RequestId;
 use crate::request::{RECEIPT_AGE, RequestTrace, ValueHash};
 use crate::wall::WallTime;
 
+/// A first attempt that arrives after a write that is this much younger has probably been retried.
+const OVERTAKEN_AFTER: Duration = Duration::from_millis(500);
+
 /// An entry of a replica's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DroppedReceipt {
@@ -55,6 +58,14 @@ impl Object {
     /// Whether newer retries may have taken the place of this request's receipt.
     pub fn may_have_crowded_out(&self, request: RequestId) -> bool {
         request.date().is_some_and(|date| Some(date) <= self.requests().crowded_out_until())
+    }
+
+    /// Whether a first attempt with this id may have been retried, although this copy has no receipt of that. The copy may have
+    /// dropped the receipt, or missed it.
+    pub fn may_be_late(&self, request: RequestId) -> bool {
+        let youngest = self.siblings().iter().filter_map(|sibling| sibling.request.date()).max();
+        let is_overtaken = request.date().is_some_and(|date| Some(date.after(OVERTAKEN_AFTER)) < youngest);
+        is_overtaken || self.may_have_crowded_out(request)
     }
 
     /// The siblings to look up in the log. An only sibling has replaced all other writes, so it has to stay.

@@ -1,7 +1,5 @@
 //! A first attempt that turns up after its key has dropped the receipt of its retry (R38).
 
-use std::collections::BTreeSet;
-
 use starling_core::condition::Condition;
 use starling_core::coordinate::{Coordinated, Mutation, WriteRefused};
 use starling_core::hlc::Hlc;
@@ -25,6 +23,7 @@ on_every_machine![
     an_attempt_stays_while_its_retry_is_the_value,
     a_delayed_attempt_writes_nothing,
     a_delayed_attempt_at_another_node_does_not_win_by_its_timestamp,
+    a_delayed_attempt_at_a_node_that_has_missed_its_retry_replaces_no_later_write,
 ];
 
 const RETRIES: u64 = 2 * MAX_RECEIPTS as u64;
@@ -143,7 +142,19 @@ fn a_delayed_attempt_at_another_node_does_not_win_by_its_timestamp(machine: &dyn
     returned.object = held(&store, &key);
     let late = Mutation { kind: ValueKind::LastWriteWins, wall: Hlc::from_millis(NOW.0), ..first_attempt(1) };
     merge(&store, &key, returned.write(late));
-    let object = held(&store, &key);
-    let winners: BTreeSet<_> = object.present(ValueKind::LastWriteWins, NOW).iter().map(|won| won.request).collect();
-    assert_eq!(winners, [first_attempt(RETRIES).request].into());
+    assert_eq!(winner(&store, &key), first_attempt(RETRIES).request);
+}
+
+fn a_delayed_attempt_at_a_node_that_has_missed_its_retry_replaces_no_later_write(machine: &dyn Machine) {
+    let [key] = our_keys();
+    let store = open(machine.engine());
+    retry_often(&store, &key);
+    let later = Mutation { kind: ValueKind::LastWriteWins, ..first_attempt(1_000) };
+    let late = Mutation { kind: ValueKind::LastWriteWins, wall: Hlc::from_millis(NOW.0), ..first_attempt(1) };
+    merge(&store, &key, &holder_of([later.clone(), late]).object);
+    assert_eq!(winner(&store, &key), later.request);
+}
+
+fn winner(store: &Store, key: &ObjectKey) -> RequestId {
+    held(store, key).present(ValueKind::LastWriteWins, NOW)[0].request
 }

@@ -162,7 +162,7 @@ impl Task {
                     }
                     Action::Answer(answer) => {
                         coordinator.count_hedges(&answer.replicas);
-                        let is_doubtful = machine.is_doubtful(&answer);
+                        let is_doubtful = self.key.bucket().properties().has_siblings() && machine.is_doubtful(&answer);
                         drop(reply.take().map(|reply| reply.send(Ok(Merged { answer, is_doubtful }))));
                     }
                 }

@@ -166,6 +166,13 @@ impl Coordinator {
             let found = self.read_key_of(request, &put).await?;
             let (object, time) = (found.answer.object, self.cluster.expiry_time());
             let kind = ValueKind::of(found.ring.read(), &put.key);
+            // A late first attempt would create a deleted key again. If its receipt may be gone, it is judged like a retry.
+            if condition == Condition::Absent
+                && object.may_have_crowded_out(put.request_id)
+                && object.is_deleted(kind, time.now)
+            {
+                put.options.first_attempt = false;
+            }
             // An earlier attempt that the key has forgotten could be what makes the condition fail.
             if self.remembered_since(&put, time.now).is_some_and(|since| is_forgotten(&object, put.request_id, since)) {
                 return Err(forgotten());

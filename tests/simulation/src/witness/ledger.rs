@@ -220,17 +220,17 @@ impl Ledger {
         self.keys.get(key).is_some_and(|key| key.dots.contains_key(dot))
     }
 
-    /// Records a new sibling. `clock` is the clock of the object that the coordinator has synced. Returns false if no
+    /// Records a new sibling. `object` is what the coordinator has synced. Returns false if no
     /// request asked for this sibling.
-    pub fn add(&mut self, key: &ObjectKey, sibling: &Sibling, clock: &Clock) -> bool {
+    pub fn add(&mut self, key: &ObjectKey, sibling: &Sibling, object: &Object) -> bool {
         self.note_synced(sibling.dot.history, sibling.dot.counter);
-        self.knows(key, &sibling.dot) || self.insert(key, sibling, clock)
+        self.knows(key, &sibling.dot) || self.insert(key, sibling, object)
     }
 
     /// Records a sibling that its coordinator sends during its sync. Only the dot after the last synced one may be sent.
-    pub fn add_unsynced(&mut self, key: &ObjectKey, sibling: &Sibling, clock: &Clock) {
+    pub fn add_unsynced(&mut self, key: &ObjectKey, sibling: &Sibling, object: &Object) {
         let Dot { history, counter } = sibling.dot;
-        if counter == self.synced(&history) + 1 && !self.knows(key, &sibling.dot) && self.insert(key, sibling, clock) {
+        if counter == self.synced(&history) + 1 && !self.knows(key, &sibling.dot) && self.insert(key, sibling, object) {
             self.sent_counters.insert(history, counter);
         }
     }
@@ -239,7 +239,8 @@ impl Ledger {
         self.synced_counters.get(history).copied().unwrap_or(0)
     }
 
-    fn insert(&mut self, key: &ObjectKey, sibling: &Sibling, clock: &Clock) -> bool {
+    fn insert(&mut self, key: &ObjectKey, sibling: &Sibling, object: &Object) -> bool {
+        let clock = object.clock();
         let Some(Request { supersedes, .. }) = self.requests.get(&sibling.request) else { return false };
         let may_overwrite = self.changed_modes.contains(key.bucket());
         let supersedes = if may_overwrite { &Supersedes::CoordinatorState } else { supersedes };
@@ -247,7 +248,7 @@ impl Ledger {
         let (name, key) = (key, &self.keys[key]);
         let is_superseded = |dot: &&Dot| match supersedes {
             Supersedes::Context(context) => context.covers(dot),
-            Supersedes::CoordinatorState => clock.covers(dot),
+            Supersedes::CoordinatorState => clock.covers(dot) && !object.has(dot),
             Supersedes::WhatIsGone { clock_error } => {
                 let now = time::wall().after(*clock_error);
                 clock.covers(dot)

@@ -121,7 +121,7 @@ impl Witness {
     fn store_requested(&mut self, from: HostId, Store { key, object, .. }: &Store, link: &str) {
         let directory = self.disks[from.0].directory;
         for own in object.siblings().iter().filter(|sibling| sibling.dot.history.directory == directory) {
-            self.ledger().add_unsynced(key, own, object.clock());
+            self.ledger().add_unsynced(key, own, object);
             self.check_read_before_update(from, key, own, object.clock());
         }
         self.check_object(key, object, link);

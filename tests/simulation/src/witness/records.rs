@@ -30,7 +30,7 @@ impl Witness {
             self.check_typed_write(host, key, sibling, after.object.clock());
             self.check_retry(host, key, sibling);
             self.coordinators.entry(sibling.request).or_insert((host, time::now()));
-            if !self.ledger().add(key, sibling, after.object.clock()) {
+            if !self.ledger().add(key, sibling, &after.object) {
                 let what = format!("{}: no client has requested {}", names::key(key), self.names.dot(&sibling.dot));
                 self.report_violation(Invariant::ClocksWithinHistory, what);
             }
@@ -124,7 +124,7 @@ impl Witness {
         let all_replaced = before.siblings().iter().all(|old| after.siblings().iter().all(|new| new.dot != old.dot));
         for sibling in new_siblings {
             let is_later = greatest.is_none_or(|greatest| sibling.stamp > greatest);
-            if !is_later || !(all_replaced || before.may_have_crowded_out(sibling.request)) {
+            if !is_later || !(all_replaced || before.may_be_late(sibling.request)) {
                 let what = format!(
                     "{}: {} has not replaced what {} held, or its timestamp is not later",
                     names::key(key),

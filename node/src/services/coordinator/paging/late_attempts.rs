@@ -17,9 +17,9 @@ use crate::services::coordinator::{Coordinator, Request};
 const PATIENCE: Duration = Duration::from_secs(1);
 
 impl Coordinator {
-    /// Takes merged objects whose copies have differed. Those with a doubtful sibling are repaired on all primaries, and then
-    /// get what the primaries have kept. If a primary fails, they stay as they are, because the sibling may be an
-    /// acknowledged write.
+    /// Takes merged objects whose copies have differed. Those with a doubtful sibling are repaired on all available
+    /// primaries, and then get what the primaries have kept. If a primary fails meanwhile, they stay as they are, because
+    /// the sibling may be an acknowledged write.
     pub(in crate::services::coordinator) async fn drop_late_attempts(
         self: &Arc<Self>,
         request: &Request,
@@ -32,7 +32,10 @@ impl Coordinator {
                 continue;
             }
             let Ok(key) = ObjectKey::new(bucket.clone(), key.clone()) else { continue };
-            let get = GetRequest { r: Level::All, pr: Level::All, wait_for_repair: true, ..GetRequest::new(key) };
+            let primaries = request.ring.read().primaries_of(&key);
+            let available = primaries.iter().filter(|node| self.cluster.is_available(**node)).count();
+            let r = u8::try_from(available).map_or(Level::All, Level::Count);
+            let get = GetRequest { r, pr: r, wait_for_repair: true, ..GetRequest::new(key) };
             let limit = *limit.get_or_insert_with(|| Instant::now() + PATIENCE);
             match in_time(Some(limit), Arc::clone(self).read(request.clone(), get).boxed()).await {
                 Ok(found) => object.merge(&found.answer.object),
