@@ -19,7 +19,7 @@ To secure a release that runs without TLS: --set tls.enabled=true,settings.tls=p
 {{- $generates := and .Values.tls.enabled (eq .Values.tls.source "generated") -}}
 {{- if (.Values.gitops).enabled -}}
 {{- if $generates -}}
-{{- fail (print "gitops.enabled needs tls.source=existing or cert-manager, because each rendering would generate new CAs. For a release without TLS, choose one:" $choices) -}}
+{{- fail (print "gitops.enabled needs tls.source=existing or cert-manager, because each rendering would generate new CAs. For a release without TLS, choose one, and add that tls.source to the second:" $choices) -}}
 {{- end -}}
 {{- else if ne (include "starling.history" .) "unfinished" -}}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "starling.name" .) -}}
