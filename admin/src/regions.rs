@@ -1,6 +1,7 @@
 //! The links to other regions, and what this region has not shipped over them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -17,7 +18,17 @@ use crate::probe::{STATUS_LIMIT, reason};
 use crate::survey::{NodeAddress, Replies, Survey};
 use crate::units::{count, millis, plural};
 
+pub const NODE_TOO_OLD: &str = "this region needs an upgrade to report its tables and settings";
+/// For how long repeated requests reuse the gaps, which cost a listing of the buckets in each region.
+const GAPS_MAX_AGE: Duration = Duration::from_secs(10);
 const UNKNOWN_LINK: &str = "the node does not know the link: the link has just changed, or the node needs an upgrade";
+
+#[derive(Clone)]
+pub struct RegionAnswers {
+    pub replies: Replies<RegionsStatus>,
+    gaps: LinkGaps,
+    gaps_asked: Instant,
+}
 
 /// The counts are sums over the members that answered. They cover only what this region sends.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -28,6 +39,7 @@ pub struct RegionsReport {
     /// The links, by name.
     pub links: Vec<LinkSummary>,
     /// All links are drained, and `left_out`, `different_settings` and `unchecked` are empty. False if there is no link.
+    /// Over HTTP, these three lists can be 10 s old.
     pub complete: bool,
     /// Up to 50 tables, strict buckets and locks in any linked region, for people. The patterns match them, but links do
     /// not copy them.
@@ -131,16 +143,27 @@ impl Declared for RegionsReport {
 }
 
 impl Surveyed for RegionsReport {
-    type Answers = (Replies<RegionsStatus>, LinkGaps);
+    type Answers = RegionAnswers;
 
-    async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<Self::Answers, NoCluster> {
-        survey.view.layout.as_ref().ok_or(NoCluster)?;
-        let replies = survey.call_each(survey.members(), |node| async move { ask_regions(&node).await });
-        Ok(tokio::join!(replies, ask_gaps(&survey.control)))
+    async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<RegionAnswers, NoCluster> {
+        let gaps_asked = Instant::now();
+        let (replies, gaps) = tokio::join!(ask_members(survey), ask_gaps(&survey.control));
+        Ok(RegionAnswers { replies: replies?, gaps, gaps_asked })
     }
 
-    fn combine((Replies { answers, silent, .. }, gaps): Self::Answers, _: Viewer<'_>) -> RegionsReport {
-        RegionsReport::new(&answers, silent, gaps)
+    async fn ask_again(
+        survey: &Survey,
+        nodes: Vec<NodeAddress>,
+        previous: RegionAnswers,
+    ) -> Result<RegionAnswers, NoCluster> {
+        if previous.gaps_asked.elapsed() > GAPS_MAX_AGE {
+            return Self::ask(survey, nodes).await;
+        }
+        Ok(RegionAnswers { replies: ask_members(survey).await?, ..previous })
+    }
+
+    fn combine(RegionAnswers { replies, gaps, .. }: RegionAnswers, _: Viewer<'_>) -> RegionsReport {
+        RegionsReport::new(&replies.answers, replies.silent, gaps)
     }
 }
 
@@ -279,11 +302,21 @@ pub(crate) async fn ask_regions(control: &ControlClient) -> Result<RegionsStatus
     }
 }
 
-/// A node that is too old for the call reports what it leaves out with its links.
+/// Each member's part of the links.
+///
+/// # Errors
+/// There is no cluster yet.
+pub async fn ask_members(survey: &Survey) -> Result<Replies<RegionsStatus>, NoCluster> {
+    survey.view.layout.as_ref().ok_or(NoCluster)?;
+    Ok(survey.call_each(survey.members(), |node| async move { ask_regions(&node).await }).await)
+}
+
 pub(crate) async fn ask_gaps(control: &ControlClient) -> LinkGaps {
     match control.try_ask(call::link_gaps(), GAPS_TIMEOUT).await {
         Ok(gaps) => gaps,
-        Err(error) if error.kind() == ErrorKind::Unsupported => LinkGaps::default(),
+        Err(error) if error.kind() == ErrorKind::Unsupported => {
+            LinkGaps { unchecked: vec![NODE_TOO_OLD.to_owned()], ..LinkGaps::default() }
+        }
         Err(error) => {
             let why = format!("this region has not reported its tables and settings: {}", reason(error.into_details()));
             LinkGaps { unchecked: vec![why], ..LinkGaps::default() }
@@ -319,8 +352,6 @@ fn median(mut values: Vec<i64>) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::examples::regions;
 

@@ -70,7 +70,7 @@ impl<'a> ExpiryPlan<'a> {
     }
 }
 
-/// A write drops the entries that had expired by the result. `asked` is the expiry time that the write asks for.
+/// Returns the time up to which a write drops expired entries. `asked` is the expiry time that the write asks for.
 fn drop_time(object: &Object, typed: &TypedWrite, asked: Option<WallTime>) -> Result<WallTime, UpdateRefused> {
     let now = typed.time.now;
     let current_at = if fault::is_on(Fault::DropExpiredUnread) { now } else { typed.current_at.min(now) };

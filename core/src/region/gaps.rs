@@ -103,7 +103,8 @@ impl LinkGaps {
         let mut reasons = Vec::new();
         if !self.left_out.is_empty() && !options.plain_only {
             reasons.push(format!(
-                "links do not copy {}: pass --plain-only if only the plain buckets, counters, sets and maps are meant",
+                "links do not copy {}: pass --plain-only if only the plain buckets, counters, sets and maps are meant \
+                 (a dropped bucket counts until tombstone GC has removed its keys)",
                 self.left_out.join(", ")
             ));
         }
@@ -114,6 +115,12 @@ impl LinkGaps {
             ));
         }
         (!reasons.is_empty()).then(|| reasons.join("; "))
+    }
+
+    /// Like [`LinkGaps::refusal`], for regions that could not be checked. They may have gaps of both kinds.
+    pub fn doubt(&self, options: &LinkOptions) -> Option<String> {
+        let reason = self.unchecked.first().filter(|_| *options != LinkOptions::ALL_GAPS)?;
+        Some(format!("{reason}; --plain-only together with --own-settings skips this check"))
     }
 }
 

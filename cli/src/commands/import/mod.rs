@@ -243,7 +243,7 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     session.check_write(&bucket, args.write.w, args.write.pw)?;
     // The header of an export says that it is meant for a plain bucket.
     if format != RecordFormat::Export && args.bucket.bucket_type.is_none() && !args.verify {
-        refuse_table(&bucket, &session).await?;
+        refuse_table(&bucket, &session, args.timeout).await?;
         args.bucket.check_implied(global, &session).await?;
     }
     let overwrites = session.layout().rules(&bucket).mode == SiblingMode::LastWriteWins;
@@ -300,12 +300,15 @@ async fn key_schema(args: &ImportArgs, global: &Global) -> Result<Option<KeySche
 }
 
 /// Fails if a table has the name of this plain bucket. A table that waits for its first import has no keys yet.
-async fn refuse_table(bucket: &BucketName, session: &Session) -> Result<(), Failure> {
-    if describe(bucket, session, other_types::TIMEOUT).await.is_err() {
-        return Ok(());
-    }
-    Err(Failure::failed(format!("nothing was imported: {bucket} is the name of a table"))
-        .hint("use `--type tables` for the table, or `--type default` for a separate plain bucket"))
+async fn refuse_table(bucket: &BucketName, session: &Session, timeout: Duration) -> Result<(), Failure> {
+    let failure = match describe(bucket, session, timeout).await {
+        Ok(_) => Failure::failed(format!("nothing was imported: {bucket} is the name of a table")),
+        Err(Failure { kind, message, .. }) if kind.is_transient() => {
+            Failure::new(kind, format!("nothing was imported, because {bucket} may be the name of a table: {message}"))
+        }
+        Err(_) => return Ok(()),
+    };
+    Err(failure.hint("use `--type tables` for the table, or `--type default` for a separate plain bucket"))
 }
 
 /// After the import has refused its files, suggests a table with the bucket's name. Connects only if the paths look

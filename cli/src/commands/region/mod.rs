@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
-use starling_admin::regions::RegionsReport;
+use starling_admin::regions::{NODE_TOO_OLD, RegionsReport};
+use starling_client::ErrorKind;
 use starling_core::access::BucketPattern;
 use starling_core::name::RegionName;
-use starling_core::region::{LinkChange, LinkError, LinkOptions, LinkRequest, MIN_RATE, Patterns};
+use starling_core::region::{LinkChange, LinkError, LinkGaps, LinkOptions, LinkRequest, MIN_RATE, Patterns};
 use starling_proto::control::{Call, ControlError, call};
+use starling_proto::region::GAPS_TIMEOUT;
 
 use crate::args::Global;
 use crate::connect::admin::AdminSession;
@@ -161,8 +163,28 @@ async fn link(args: LinkArgs, global: &Global, out: &Out) -> Result<(), Failure>
     let region = name.to_string();
     let request =
         LinkRequest { name, addresses: to, buckets: Patterns(patterns.into_iter().collect()), rate: bandwidth };
+    refuse_old_node(&request, &accepted.options(), global).await?;
     commit(call::link_region(request, accepted.options()), global).await?;
     out.print(&LinkReport { region, action: LinkAction::Linked })
+}
+
+/// A node of release 5 ignores the options, and links without a check for gaps. New addresses need no such check.
+async fn refuse_old_node(request: &LinkRequest, accepted: &LinkOptions, global: &Global) -> Result<(), Failure> {
+    let gaps = LinkGaps { unchecked: vec![NODE_TOO_OLD.to_owned()], ..LinkGaps::default() };
+    let Some(doubt) = gaps.doubt(accepted) else { return Ok(()) };
+    let session = AdminSession::open(global).await?;
+    let is_update = session.control.ask(call::regions(), CALL_TIMEOUT).await.is_ok_and(|status| {
+        status.links.iter().any(|link| link.name == request.name) && request.buckets.0.is_subset(&status.buckets.0)
+    });
+    if is_update {
+        return Ok(());
+    }
+    match session.control.ask(call::link_gaps(), GAPS_TIMEOUT).await {
+        Err(error) if error.kind() == ErrorKind::Unsupported => {
+            Err(Failure::new(Kind::Refused, format!("nothing was linked: {doubt}")))
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 async fn change_link(name: RegionName, change: LinkChange, global: &Global, out: &Out) -> Result<(), Failure> {
@@ -177,7 +199,7 @@ async fn unlink(
     global: &Global,
     out: &Out,
 ) -> Result<(), Failure> {
-    let mut report = status::look(global).await?;
+    let mut report = status::look_at_links(global).await?;
     if !allow_incomplete {
         refuse_unfinished_fill(&name, &report)?;
     }

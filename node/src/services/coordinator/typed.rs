@@ -111,7 +111,7 @@ impl Coordinator {
         Ok(PreparedCopy { weight, current_at, failure: None })
     }
 
-    /// A read of a majority that begins `now` sees all writes of the key that any region had acknowledged by the result.
+    /// Returns the time up to which a majority read that begins `now` sees the writes of all regions.
     fn arrived_by(&self, request: &Request, key: &ObjectKey, now: WallTime) -> WallTime {
         if request.ring.mesh().buckets.include(key.bucket()) { self.remotes.arrived_by().min(now) } else { now }
     }

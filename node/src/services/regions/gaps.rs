@@ -58,7 +58,9 @@ impl Regions {
         let theirs = self.ask_unreplicated(&request.name, &request.addresses, buckets).await;
         let theirs = theirs.map_err(|error| invalid(format!("cannot link {}: {error}", request.name)))?;
         let gaps = gaps_between(&self.unreplicated(buckets).await?, vec![(&request.name, Ok(theirs))]);
-        gaps.refusal(options).map_or(Ok(()), |reason| Err(invalid(format!("nothing was linked: {reason}"))))
+        gaps.refusal(options)
+            .or_else(|| gaps.doubt(options))
+            .map_or(Ok(()), |reason| Err(invalid(format!("nothing was linked: {reason}"))))
     }
 
     pub(crate) async fn answer_unreplicated(
@@ -105,7 +107,7 @@ fn gaps_between(own: &Unreplicated, answers: Vec<(&RegionName, Answer)>) -> Link
     for (name, answer) in answers {
         match answer {
             Ok(Some(theirs)) => gaps.compare(own, name, &theirs),
-            Ok(None) => gaps.different_settings.push(format!("{name} runs a release that cannot report its settings")),
+            Ok(None) => gaps.unchecked.push(format!("{name} needs an upgrade to report its tables and settings")),
             Err(error) => gaps.unchecked.push(format!("{name} has not reported its tables and settings: {error}")),
         }
     }
