@@ -124,7 +124,8 @@ async function readConditions(own) {
   const hasText = prefix || [from, through].some((typed) => typed && asJson(typed) === asText(typed));
   const readers = hasText ? [asText] : [asJson, asText];
   const bounds = readers.map((read) => ({ from: from && read(from), through: through && read(through) }));
-  const readings = bounds.map((reading) => ({ ...own.conditions, ...reading, prefix: unquoted(prefix) }));
+  const start = prefix ? unquoted(prefix) : undefined;
+  const readings = bounds.map((reading) => ({ ...own.conditions, ...reading, prefix: start }));
   await choose(own, readings, fields);
   own.notes.unshift(describe(own.conditions, fields));
 }
@@ -156,7 +157,9 @@ async function choose(own, candidates, fields) {
  */
 async function ask(target, conditions, paging) {
   const parameters = { ...target, ...conditions, equal: `[${conditions.equal.join()}]`, ...paging };
-  return parse(await bodyOf(await request(url("v1/query", { ...parameters, ...completeness() }))), parsePage);
+  // `url` leaves out empty parameters, but the prefix `""` asks for the order of text.
+  const path = url("v1/query", { ...parameters, ...completeness() }) + (conditions.prefix === "" ? "&prefix=" : "");
+  return parse(await bodyOf(await request(path)), parsePage);
 }
 
 /**

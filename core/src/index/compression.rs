@@ -9,8 +9,10 @@ use super::Unreadable;
 use crate::metadata::CONTENT_ENCODING;
 use crate::object::Value;
 
-/// None if the value is not UTF-8, or does not match its encoding. A value that is text already counts as it is, because
-/// some writers give a charset as the encoding.
+const OTHER_COMPRESSIONS: [&str; 9] = ["br", "bzip2", "compress", "dcb", "dcz", "lz4", "snappy", "xz", "zstd"];
+
+/// None if the value is not UTF-8, or does not decompress to a JSON object. A value that is text already counts as it is,
+/// because some writers give a charset as the encoding.
 ///
 /// # Errors
 /// The value has another compression than gzip or deflate, or more than `max_bytes` after decompression.
@@ -20,13 +22,13 @@ pub(super) fn text_of(value: &Value, max_bytes: usize) -> Result<Option<Cow<'_, 
         return Ok(Some(text.into()));
     }
     let plain = match encoding_of(value).unwrap_or_default().trim().to_ascii_lowercase().as_str() {
-        "" | "identity" => None,
         "gzip" | "x-gzip" => read(MultiGzDecoder::new(bytes), max_bytes),
         // Some programs leave out the zlib header.
         "deflate" => read(ZlibDecoder::new(bytes), max_bytes).or_else(|| read(DeflateDecoder::new(bytes), max_bytes)),
-        _ => return Err(Unreadable),
+        other if OTHER_COMPRESSIONS.contains(&other) || other.contains(',') => return Err(Unreadable),
+        _ => None,
     };
-    match plain {
+    match plain.filter(|plain| may_be_object(plain)) {
         Some(plain) if plain.len() > max_bytes => Err(Unreadable),
         plain => Ok(plain.and_then(|plain| String::from_utf8(plain).ok()).map(Cow::Owned)),
     }
@@ -34,6 +36,12 @@ pub(super) fn text_of(value: &Value, max_bytes: usize) -> Result<Option<Cow<'_, 
 
 pub(super) fn encoding_of(value: &Value) -> Option<&str> {
     value.metadata()?.get(CONTENT_ENCODING)
+}
+
+/// Looks only at the start, so that a large log or archive does not count as unreadable.
+fn may_be_object(start: &[u8]) -> bool {
+    let start = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(start);
+    start.trim_ascii_start().first().is_none_or(|first| *first == b'{')
 }
 
 /// Reads at most one byte beyond the limit.

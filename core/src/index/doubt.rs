@@ -106,7 +106,7 @@ impl TermRange {
         doubts
     }
 
-    /// A value or a prefix that has found a key is beyond doubt.
+    /// The conditions to check. Values and the prefix are checked only if the page is empty.
     fn conditions(&self, count: usize) -> Vec<Condition> {
         let last = self.equal.len();
         let equal = self.equal.iter().enumerate().map(|(field, value)| (field, Role::Equal, value.clone()));
@@ -148,7 +148,7 @@ impl Condition {
 
     fn doubt_of_type(&self) -> Option<TermDoubt> {
         let from = |lowest: Scalar| TermRange { from: Some(lowest), ..TermRange::default() };
-        let numbers = || from(Scalar::Number(Number::below_most()));
+        let numbers = || from(Scalar::Number(Number::practical_minimum()));
         let booleans = || from(false.into());
         let (other, own, mistake) = match &self.value {
             Scalar::Null => return None,

@@ -19,8 +19,8 @@ pub struct Number {
 impl Number {
     pub(super) const ZERO: Number = Number { sign: Ordering::Equal, exponent: 0, digits: String::new() };
 
-    /// Only numbers that no program writes are lower.
-    pub(super) fn below_most() -> Number {
+    /// A lower bound for all realistic numbers.
+    pub(super) fn practical_minimum() -> Number {
         Number { sign: Ordering::Less, exponent: i16::MAX, digits: "9".to_owned() }
     }
 

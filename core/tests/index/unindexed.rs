@@ -130,7 +130,9 @@ fn gzip_and_deflate_are_indexed_and_other_compressions_are_unreadable() {
     ] {
         assert_eq!(terms(&value), [Term::of(&[1.into()])]);
     }
-    assert_eq!(terms(&encoded("gzip", &b"\xff"[..])), [Term::LEFT_OUT]);
+    for no_json in [encoded("gzip", &b"\xff"[..]), encoded("binary", &b"\xff"[..]), gzip(&"log\n".repeat(1 << 19))] {
+        assert_eq!(terms(&no_json), [Term::LEFT_OUT]);
+    }
 
     let padded = |bytes: usize| gzip(&format!("{json}{}", " ".repeat(bytes)));
     let large = padded(1 << 20);
