@@ -117,7 +117,7 @@ impl Transaction {
     /// Repeats a transaction whose outcome is unknown. Hot keys forget an id soon, so prefer a [name](Transaction::name).
     ///
     /// Repeat exactly the same actions. An id identifies a transaction only together with its keys, so the same id with
-    /// other keys may commit as a separate transaction. A name holds for any keys.
+    /// other keys may commit as a separate transaction. A name does not depend on the keys.
     pub fn request(self, id: RequestId) -> Transaction {
         Transaction { request: id.into(), is_repetition: true, ..self }
     }

@@ -392,6 +392,11 @@ impl Settings {
             .filter_map(|(bucket, registers)| registers.get(AnySetting::RESTORED)?.text.is_some().then_some(bucket))
     }
 
+    /// When a backup was last restored into a strict bucket or a table. Other buckets keep the time of their first restore.
+    pub fn restored_at(&self, bucket: &BucketName) -> Option<WallTime> {
+        self.0.get(bucket)?.get(AnySetting::RESTORED)?.text.as_deref()?.parse().ok().map(WallTime)
+    }
+
     /// Makes a change that is later than everything these settings contain.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use starling_core::metadata::CONTENT_ENCODING;
 use starling_core::name::ObjectKey;
 use starling_core::object::Value;
 use starling_core::strict::Version;
@@ -23,7 +24,7 @@ pub struct Action {
     request: Result<ActionRequest, ClientError>,
     /// Whether the caller has chosen the metadata, so that the action keeps none from a read.
     has_own_metadata: bool,
-    /// The same for the TTL.
+    /// Whether the caller has chosen the TTL, so that the action does not keep the expiry time of a read.
     has_own_ttl: bool,
 }
 
@@ -126,7 +127,11 @@ impl Action {
         let found = keys.iter().zip(reads).find(|(key, read)| **key == action.key && read.is_found());
         if let (Some((_, read)), ActionKind::Set(value @ Value::Live(_))) = (found, &mut action.kind) {
             if !self.has_own_metadata {
-                let metadata = merged_metadata(read, &value.metadata().cloned().unwrap_or_default())?;
+                let merged = merged_metadata(read, &value.metadata().cloned().unwrap_or_default())?;
+                // This client compresses nothing, so the encoding is known to fit only the bytes that were read.
+                let is_unchanged = read.values().next() == value.bytes();
+                let fields = merged.fields().filter(|(name, _)| is_unchanged || *name != CONTENT_ENCODING);
+                let metadata = Metadata::new(fields).map_err(invalid)?;
                 *value = Value::new(value.bytes().cloned().unwrap_or_default(), None, metadata);
             }
             if !self.has_own_ttl {

@@ -18,7 +18,8 @@ impl Client {
     /// if none of these keys has changed, and otherwise starts again. Returns the result of the last call of `decide`.
     ///
     /// A put of a key that was read keeps the key's expiry time and metadata, as [`Bucket::update`] does. A TTL of the put
-    /// replaces the expiry time, and [`Action::metadata`] replaces all metadata.
+    /// replaces the expiry time, and [`Action::metadata`] replaces all metadata. The content encoding stays only if
+    /// the bytes are unchanged.
     ///
     /// Nothing is written if `decide` fails or adds no action. The keys that were read count towards the limit of keys.
     /// The client's timeout is for all rounds together, but cannot interrupt `decide`.

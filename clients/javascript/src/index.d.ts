@@ -843,7 +843,7 @@ export class OutcomeUnknown extends StarlingError {
   readonly idempotencyKey: string;
 }
 /**
- * The key no longer knows whether it has applied this write, or a restore may have undone this transaction. Read the
+ * The key no longer knows whether it has applied this write, or a restore may have undone the write. Read the
  * key, because no retry can tell.
  */
 export class RequestForgotten extends OutcomeUnknown {}

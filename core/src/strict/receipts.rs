@@ -160,6 +160,11 @@ impl<O: Copy> Receipts<O> {
         self.kept.iter().any(|receipt| receipt.request_hash == request_hash)
     }
 
+    pub fn date_of(&self, request: RequestId) -> Option<WallTime> {
+        let request_hash = hash_of(request);
+        self.kept.iter().find(|receipt| receipt.request_hash == request_hash).map(|receipt| receipt.date)
+    }
+
     pub fn len(&self) -> usize {
         self.kept.len()
     }
@@ -225,10 +230,14 @@ impl<O> Default for Receipts<O> {
 
 impl Claim {
     pub(super) fn request_hash(&self) -> u64 {
-        xxh3_64(&self.request.0.to_le_bytes())
+        hash_of(self.request)
     }
 
     fn change_hash(&self) -> u32 {
         (self.digest >> 32) as u32
     }
+}
+
+fn hash_of(request: RequestId) -> u64 {
+    xxh3_64(&request.0.to_le_bytes())
 }

@@ -155,6 +155,11 @@ impl Register {
         object.siblings().first().filter(|sibling| !sibling.is_tombstone())
     }
 
+    /// The [date](Write::date) of the write that has left a receipt of this request in the object.
+    pub fn date_of_receipt(object: &Object, request: RequestId) -> Option<WallTime> {
+        decode_bookkeeping(object.siblings().get(1)?).ok()?.receipts.date_of(request)
+    }
+
     /// Whether a round has to delete the object's value before anybody reads the key. If readers hid the value by themselves,
     /// a node with a slower clock could show it again.
     pub fn has_expired(object: &Object, now: WallTime) -> bool {

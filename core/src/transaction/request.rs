@@ -10,7 +10,7 @@ use crate::bucket_type::Values;
 use crate::codec;
 use crate::name::{BucketName, BucketType, ObjectKey};
 use crate::request::ValueHash;
-use crate::settings::{AnySetting, Settings};
+use crate::settings::Settings;
 use crate::strict::{Change, InvalidOperation, MAX_VERSIONS, Precondition};
 use crate::wall::WallTime;
 
@@ -198,8 +198,7 @@ impl Transaction {
     /// The time of the last restore into a bucket that this transaction writes.
     pub fn last_restore(&self, settings: &Settings) -> Option<WallTime> {
         let written = self.parts.iter().filter(|part| part.action.change.is_some());
-        let marks = written.filter_map(|part| settings.registers(part.key.bucket())?.get(AnySetting::RESTORED));
-        marks.filter_map(|mark| mark.text.as_deref()?.parse().ok().map(WallTime)).max()
+        written.filter_map(|part| settings.restored_at(part.key.bucket())).max()
     }
 
     /// The action on the home itself.

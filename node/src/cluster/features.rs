@@ -9,7 +9,7 @@ use starling_core::transaction::NameHomes;
 use starling_proto::hello::Features;
 
 use crate::cluster::Cluster;
-use crate::config::Config;
+use crate::config::{Config, TlsMode};
 use crate::runtime::lock;
 
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -34,9 +34,11 @@ impl Cluster {
     /// Where the names of users' transactions are decided.
     pub(crate) fn name_homes(&self) -> NameHomes {
         let since_shared = lock(&self.upgrade.shared_names_seen).elapsed();
+        // A client without a login uses the shared homes, and may repeat its transaction after it has got credentials.
+        let admits_anonymous = self.config.security.mode == TlsMode::Prefer;
         if !self.all_members_have(Features::NAMES_PER_USER) {
             NameHomes::Shared
-        } else if since_shared < self.config.transaction_name_ttl + SHARED_NAMES_MARGIN {
+        } else if admits_anonymous || since_shared < self.config.transaction_name_ttl + SHARED_NAMES_MARGIN {
             NameHomes::Moving
         } else {
             NameHomes::PerUser

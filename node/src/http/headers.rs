@@ -89,6 +89,10 @@ pub fn trace_state(headers: &HeaderMap) -> Option<String> {
 pub fn metadata(headers: &HeaderMap) -> Result<Metadata, HttpError> {
     let mut fields: BTreeMap<&str, String> = BTreeMap::new();
     for (header, value) in headers {
+        if let Some(name) = header.as_str().strip_prefix(OTHER_PREFIX).filter(|name| has_own_header(name)) {
+            let prefix = if is_riak_field(name) { RIAK_PREFIX } else { "" };
+            return Err(HttpError::invalid(format!("send the header {header} as {prefix}{name}")));
+        }
         let Some(name) = field_name(header) else { continue };
         let (field, value) = (fields.entry(name).or_default(), utf8(header, value)?);
         field.extend([if field.is_empty() { "" } else { ", " }, value]);
@@ -96,7 +100,7 @@ pub fn metadata(headers: &HeaderMap) -> Result<Metadata, HttpError> {
     if let Some(links) = fields.get_mut(metadata::LINK) {
         *links = without_link_to_bucket(links);
     }
-    fields.retain(|name, value| !value.is_empty() || may_be_empty(name));
+    fields.retain(|name, value| !value.is_empty() || name.starts_with(USER_PREFIX) || !has_own_header(name));
     fields.iter().try_for_each(|(name, value)| check_field(name, value).map_err(HttpError::invalid))?;
     Metadata::new(fields).map_err(|error| match error {
         InvalidMetadata::TooLong(_) | InvalidMetadata::TooManyFields(_) => {
@@ -127,9 +131,8 @@ fn field_name(header: &HeaderName) -> Option<&str> {
     of_riak.or_else(|| header.as_str().strip_prefix(OTHER_PREFIX))
 }
 
-fn may_be_empty(name: &str) -> bool {
-    !matches!(name, metadata::CONTENT_TYPE | metadata::CONTENT_ENCODING | metadata::LINK)
-        && !name.starts_with(INDEX_PREFIX)
+fn has_own_header(name: &str) -> bool {
+    matches!(name, metadata::CONTENT_TYPE | metadata::CONTENT_ENCODING | metadata::LINK) || is_riak_field(name)
 }
 
 fn is_riak_field(name: &str) -> bool {

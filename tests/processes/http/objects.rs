@@ -97,6 +97,7 @@ async fn http_and_the_native_protocol_share_values_metadata_and_contexts() {
     http.send("PUT", ALICE, &names.map(|name| (name, read.header(name))), "oats").await.expect(204);
     let read = carts.get("alice").await.unwrap();
     assert_eq!((texts(&read), read.metadata(0)), (vec!["oats".to_owned()], metadata));
+    http.send("PUT", ALICE, &[("X-Starling-Field-Meta-A", "b")], "rye").await.expect_saying(400, "as x-riak-meta-a");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,7 +29,12 @@ async fn a_repetition_fails_if_a_restore_may_have_undone_its_commit() {
         let sale = format!("transact --name {name} --add stock figs -2");
         cli.json(0, &sale);
         assert_eq!(cli.json(0, &sale)["repeated"], true);
+        let id = [("Idempotency-Key", name)];
+        let add = || cluster.http(1).send("POST", "/v1/add?bucket=stock&key=figs&by=1", &id, "");
+        add().await.expect(200);
+        add().await.expect(200);
         cli.json(0, &format!("restore {target} --replace -y"));
+        add().await.expect_saying(409, "before a restore");
         cli.refuses(4, &sale, "before a restore");
         assert_eq!(cli.text(0, "strict get stock figs --raw"), "5");
     }

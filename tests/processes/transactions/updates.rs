@@ -37,4 +37,11 @@ async fn a_change_of_a_number_keeps_its_metadata_and_expiry_time() {
     assert_eq!(stored().await, ("7".to_owned(), Metadata::default(), expires));
     transact(Action::put(&stock, "figs", "8").default_ttl()).await;
     assert_eq!(stored().await, ("8".to_owned(), Metadata::default(), None));
+
+    let compressed = Metadata::new([("content-encoding", "lz4")]).unwrap();
+    stock.put("figs", "opaque").metadata(compressed.clone()).await.unwrap();
+    transact(Action::put(&stock, "figs", "opaque")).await;
+    assert_eq!(stored().await.1, compressed);
+    transact(Action::put(&stock, "figs", "plain")).await;
+    assert_eq!(stored().await.1, Metadata::default());
 }

@@ -58,7 +58,7 @@ pub struct TransactArgs {
     #[arg(long)]
     name: Option<String>,
     /// Retry a transaction whose outcome is unknown, with the id from its error and the same actions; an id identifies a
-    /// transaction only together with its keys, but a name holds for any keys
+    /// transaction only together with its keys, but a name does not depend on the keys
     #[arg(long, value_name = "ID")]
     request: Option<RequestId>,
     #[command(flatten)]

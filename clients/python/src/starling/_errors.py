@@ -102,7 +102,7 @@ class OutcomeUnknown(StarlingError):
 
 
 class RequestForgotten(OutcomeUnknown):
-    """The key no longer knows whether it has applied this write, or a restore may have undone this transaction.
+    """The key no longer knows whether it has applied this write, or a restore may have undone the write.
 
     Read the key, because no retry can tell.
     """

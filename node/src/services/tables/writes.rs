@@ -16,8 +16,9 @@ use starling_proto::transaction::TransactOutcome;
 use super::patience::{Patience, outcome_unknown, translate};
 use super::reads::{READS_AT_ONCE, item_of};
 use super::{TableCall, Tables};
+use crate::services::transactions::Conclusion;
 
-const BEFORE_RESTORE: &str = "This transaction has committed before a restore, which may have undone its writes. Read the \
+const BEFORE_RESTORE: &str = "This transaction committed before a restore, which may have undone its writes. Read the \
                               items, and use a new ClientRequestToken if the writes are gone";
 
 impl Tables {
@@ -106,8 +107,12 @@ impl Tables {
             let sent_as = attempt_after(is_in_doubt).max(identity.attempt_of_transaction());
             self.transactions.run(request, transaction.clone(), id, sent_as)
         };
-        let outcome = time.retry_write(run).await.map_err(|error| self.blame_home(error, transaction.home(), time))?;
-        match outcome.map_err(|_| Error::new(ErrorKind::IdempotentParameterMismatch, BEFORE_RESTORE))? {
+        let conclusion =
+            time.retry_write(run).await.map_err(|error| self.blame_home(error, transaction.home(), time))?;
+        let Conclusion::Outcome(outcome) = conclusion else {
+            return Err(Error::new(ErrorKind::IdempotentParameterMismatch, BEFORE_RESTORE));
+        };
+        match outcome {
             TransactOutcome::Committed { .. } => Ok(writes.respond_to_commit(results)),
             TransactOutcome::Failed(failure) => {
                 let keys = writes.keys_to_explain(failure);

@@ -29,19 +29,11 @@ const MAX_SERIAL_RECOVERIES: usize = 2;
 /// holds its keys meanwhile.
 const PARALLEL_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A repetition has found a commit that is older than the last restore of one of its buckets.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "this transaction has committed before a restore, which may have undone its writes, and this repetition has written \
-     nothing: read the keys, and send a new transaction under a new name or id if the writes are gone"
-)]
-pub(crate) struct CommittedBeforeRestore;
-
-/// Like a forgotten request, the commit may be in effect or not, and no retry can tell.
-impl From<CommittedBeforeRestore> for RequestError {
-    fn from(error: CommittedBeforeRestore) -> RequestError {
-        RequestError::other(REQUEST_FORGOTTEN, Effect::OutcomeUnknown, error.to_string())
-    }
+/// How a request has ended, if its home has a verdict.
+pub(crate) enum Conclusion {
+    Outcome(TransactOutcome),
+    /// A repetition has found a commit that is older than the last restore of one of its buckets.
+    CommittedBeforeRestore,
 }
 
 impl Transactions {
@@ -60,12 +52,17 @@ impl Transactions {
         let is_named = asked.name.is_some();
         let dated = self.check_date(&asked);
         let transaction = self.validate(&request, user, asked)?;
-        let Err(misdated) = dated else { return Ok(self.run(request, transaction, id, sent_as).await??) };
+        let Err(misdated) = dated else {
+            return match self.run(request, transaction, id, sent_as).await? {
+                Conclusion::Outcome(outcome) => Ok(outcome),
+                Conclusion::CommittedBeforeRestore => Err(committed_before_restore()),
+            };
+        };
         // The verdict of a named transaction is valid even if the request is too old.
         let answer = if is_named { self.read_verdict(&request, &transaction).await? } else { None };
         match answer {
             Some(Answer::Committed { repeated }) => Ok(TransactOutcome::Committed { repeated }),
-            Some(Answer::CommittedBeforeRestore) => Err(CommittedBeforeRestore.into()),
+            Some(Answer::CommittedBeforeRestore) => Err(committed_before_restore()),
             Some(Answer::Failed(failure)) => Ok(TransactOutcome::Failed(failure)),
             Some(Answer::NameInUse { has_committed }) => Ok(TransactOutcome::NameInUse { has_committed }),
             Some(_) | None => Err(misdated),
@@ -79,7 +76,7 @@ impl Transactions {
         transaction: Transaction,
         id: RequestId,
         sent_as: Attempt,
-    ) -> Result<Result<TransactOutcome, CommittedBeforeRestore>, RequestError> {
+    ) -> Result<Conclusion, RequestError> {
         // If the home does not answer a commit, the intents block their keys until the home returns. A named transaction's
         // home is unrelated to its keys, so it is always read: a node that has just failed still looks alive.
         let home = transaction.home();
@@ -103,14 +100,16 @@ impl Transactions {
         match (answer, error) {
             (Answer::Committed { repeated }, _) => {
                 self.counters.transactions_committed.add(u64::from(!repeated));
-                Ok(Ok(TransactOutcome::Committed { repeated }))
+                Ok(Conclusion::Outcome(TransactOutcome::Committed { repeated }))
             }
-            (Answer::CommittedBeforeRestore, _) => Ok(Err(CommittedBeforeRestore)),
+            (Answer::CommittedBeforeRestore, _) => Ok(Conclusion::CommittedBeforeRestore),
             (Answer::Failed(failure), _) => {
                 self.counters.transactions_failed.add(1);
-                Ok(Ok(TransactOutcome::Failed(failure)))
+                Ok(Conclusion::Outcome(TransactOutcome::Failed(failure)))
             }
-            (Answer::NameInUse { has_committed }, _) => Ok(Ok(TransactOutcome::NameInUse { has_committed })),
+            (Answer::NameInUse { has_committed }, _) => {
+                Ok(Conclusion::Outcome(TransactOutcome::NameInUse { has_committed }))
+            }
             (Answer::Refused(refused), _) => Err(self.coordinator.claim_error(refused, id)),
             (Answer::NothingDone | Answer::Values(_), error) => Err(nothing_done(error)),
             (Answer::Unknown, unknown @ RequestError::WriteOutcomeUnknown { .. }) => Err(unknown),
@@ -260,4 +259,11 @@ pub(super) fn nothing_done(error: RequestError) -> RequestError {
         }
         error => error,
     }
+}
+
+/// Like a forgotten request, the commit may be in effect or not, and no retry can tell.
+fn committed_before_restore() -> RequestError {
+    let message = "this transaction committed before a restore, which may have undone its writes, and this repetition has \
+                   written nothing: read the keys, and send a new transaction under a new name or id if the writes are gone";
+    RequestError::other(REQUEST_FORGOTTEN, Effect::OutcomeUnknown, message.to_owned())
 }

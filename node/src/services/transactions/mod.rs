@@ -17,6 +17,7 @@ mod sweeper;
 
 use std::sync::{Arc, Mutex};
 
+pub(crate) use self::coordinate::Conclusion;
 pub use self::sweeper::Backlog;
 use crate::cluster::Cluster;
 use crate::runtime::counters::Counters;

@@ -7,15 +7,16 @@ use starling_core::condition::{Condition, ConditionNotMet};
 use starling_core::coordinate::WriteRefused;
 use starling_core::datatype::is_ttl_applied;
 use starling_core::ids::RequestId;
+use starling_core::name::ObjectKey;
 use starling_core::strict::{
-    Applied, Attempt, Change, ClaimRefused, MAX_VERSIONS, Outcome, Precondition, Version, Write, retry_window,
+    Applied, Attempt, Change, ClaimRefused, MAX_VERSIONS, Outcome, Precondition, Register, Version, Write, retry_window,
 };
 use starling_proto::data::{Effect, Expiry, PutReply, PutReplyOptions, PutRequest, RequestError, Ttl};
 use starling_proto::strict::{
     Command, Decided, Decision, LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, REQUEST_FORGOTTEN, REQUEST_MISDATED,
 };
 
-use super::{key_busy, majority, tally, unexpected_decision};
+use super::{Absence, key_busy, majority, tally, unexpected_decision};
 use crate::services::coordinator::put::PresentExpiry;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
 use crate::services::coordinator::table_items::no_such_table;
@@ -41,7 +42,7 @@ impl Coordinator {
         let stored = mapping.stored_key(&put.key)?;
         let quorum = majority(&request.ring, &stored);
         let command = Command::Write(Box::new(write));
-        let Decided { decision, replicas } = self.run_command(&request, stored, command).await?;
+        let Decided { decision, replicas } = self.run_command(&request, stored.clone(), command).await?;
         // The write may have been applied, so a failed read of the catalog must not say that nothing was done.
         let unknown = |_: RequestError| RequestError::WriteOutcomeUnknown {
             quorum,
@@ -55,6 +56,9 @@ impl Coordinator {
             return Err(unexpected_decision());
         };
         let (version, number) = self.result_of(outcome, &put)?;
+        if repeated && !put.options.first_attempt {
+            Box::pin(self.check_no_restore_since(&request, &stored, put.request_id)).await?;
+        }
         let asks_for_ttl = put.options.operation.is_some() && matches!(put.ttl, Ttl::For(_) | Ttl::Never);
         let ttl_ignored = asks_for_ttl && !is_ttl_applied(put.value.until(), until, repeated);
         Ok(PutReply {
@@ -92,6 +96,28 @@ impl Coordinator {
         let (precondition, change) = (precondition(request, &put)?, change(&put)?);
         let write = Write { request: put.request_id, date, attempt, precondition, change };
         Ok((put, write))
+    }
+
+    /// Fails for the repetition of a write that a restore may have undone.
+    async fn check_no_restore_since(
+        self: &Arc<Self>,
+        request: &Request,
+        key: &ObjectKey,
+        id: RequestId,
+    ) -> Result<(), RequestError> {
+        let Some(restored) = self.cluster.store.settings().restored_at(key.bucket()) else { return Ok(()) };
+        let mut date = id.date();
+        if date.is_none() {
+            let read = self.read_chosen(request, key, Absence::Unfenced).await;
+            date = read.ok().and_then(|(object, _)| Register::date_of_receipt(&object, id));
+        }
+        let earliest = self.cluster.expiry_time().now.before(retry_window(self.cluster.config.reap_after));
+        if date.unwrap_or(earliest) > restored {
+            return Ok(());
+        }
+        let message = "this write was applied before a restore, which may have undone it: read the key, and send a new \
+                       write with a new id if the change is gone";
+        Err(RequestError::other(REQUEST_FORGOTTEN, Effect::OutcomeUnknown, message.to_owned()))
     }
 
     fn result_of(&self, outcome: Outcome, put: &PutRequest) -> Result<(Version, Option<i64>), RequestError> {
