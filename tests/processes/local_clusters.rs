@@ -11,6 +11,8 @@ fn up_refuses_other_rules_and_says_when_the_nodes_are_not_optimised() {
     let local = Local::up_with(&starling, &["--nodes", "1", "--replicas", "1"]);
     let other_rules = local.run(&["up", "--bucket", "cache:lww"]);
     assert!(other_rules.code == Some(2) && other_rules.stderr.contains("created with other"), "{}", other_rules.stderr);
+    let other_flags = local.run(&["up", "--", "--chaos"]);
+    assert!(other_flags.code == Some(1) && other_flags.stderr.contains("other flags"), "{}", other_flags.stderr);
     let up = local.run(&["up", "--replicas", "1"]);
     assert_eq!(up.code, Some(0), "{}", up.stderr);
     assert_eq!(up.stderr.contains("`make install`"), cfg!(debug_assertions), "{}", up.stderr);

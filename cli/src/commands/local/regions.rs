@@ -179,7 +179,9 @@ async fn link(regions: &LocalRegions, limit: Duration, out: &Out) -> Result<(), 
         all_nodes.extend(nodes);
     }
     if let Err(error) = links::wait_until_connected(&all_nodes, views.len().saturating_sub(1), limit).await {
-        out.warn(format!("{error}: `starling region status` shows the links"));
+        return Err(
+            Failure::failed(error.to_string()).hint("the nodes keep running; `starling region status` shows the links")
+        );
     }
     Ok(())
 }

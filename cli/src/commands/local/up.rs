@@ -141,8 +141,7 @@ pub async fn run(
     }
     let new_launch =
         (args.no_flags || !args.flags.is_empty()).then(|| Launch { args: args.flags, ..Launch::default() });
-    let has_new_launch = new_launch.is_some();
-    let former_launch = new_launch.map(|launch| cluster.set_launch(launch)).transpose()?;
+    let former_launch = new_launch.clone().map(|launch| cluster.set_launch(launch)).transpose()?;
     let limit = args.within;
     let (mut started, awake, statuses) = match start_all(&mut cluster, limit, out).await {
         Ok(all) => all,
@@ -163,8 +162,13 @@ pub async fn run(
     awake.retain(|name| !spares.contains(name));
     statuses.retain(|status| !spares.contains(&status.name));
     let names = cluster.view().names().into_iter().filter(|name| !spares.contains(name)).collect();
-    if started.is_empty() && has_new_launch {
-        out.warn("the flags apply from the next start: run `starling local down` and `starling local up`");
+    if let Some((former, new)) = former_launch.zip(new_launch)
+        && started.is_empty()
+        && former.args != new.args
+    {
+        cluster.set_launch(former)?;
+        return Err(Failure::failed("the nodes already run with other flags")
+            .hint("run `starling local down`, and then this command again"));
     }
     let exists = statuses.iter().any(|status| status.cluster.is_some());
     if layout.as_ref().is_some_and(|layout| !args.rules.hold_in(layout)) {
