@@ -90,4 +90,9 @@ async fn a_plain_bucket_beside_an_overwriting_ordered_bucket_takes_values_only_a
     for index in 1..=3 {
         cluster.http(index).put("/buckets/orders/keys/ann", "figs").await.expect(204);
     }
+
+    // Riak's clients accept the mode through the properties.
+    client.ordered("logs").unwrap().ensure_overwriting(None).await.unwrap();
+    cluster.http(1).put("/buckets/logs/props", r#"{"props":{"last_write_wins":true}}"#).await.expect(204);
+    cluster.http(2).put("/buckets/logs/keys/ann", "figs").await.expect(204);
 }

@@ -3,7 +3,9 @@
 //! If the bucket of the implied type has no keys, but another type has keys under that name, the user has probably left out
 //! `--type`. A write then fails, and never changes its type. A read uses the other type, if there is only one.
 //!
-//! One node answers from its own store whether the bucket is in use, so a command on such a bucket pays for no listing.
+//! One node answers from its own store whether it has a record of the bucket, even a tombstone. Only if it has none, the
+//! command pays for listings: in a new bucket, or in a bucket so small that all its keys are on other nodes.
+//!
 //! The check must not cost availability. So the command goes ahead if the cluster does not answer within a quarter of the
 //! timeout, or if the user may not list the bucket.
 

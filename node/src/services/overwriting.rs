@@ -104,15 +104,16 @@ impl Overwriting {
         Ok(())
     }
 
-    /// Lets a plain bucket take values with last-write-wins. Returns whether it has refused them before.
+    /// Lets a plain bucket take values with last-write-wins. Returns whether the bucket had the mark.
     ///
     /// # Errors
-    /// [`OverwriteError::Denied`] if the caller may neither write to the bucket nor operate the cluster.
+    /// [`OverwriteError::Denied`] if the caller has none of the permissions `write`, `settings` and `operate`.
     pub async fn accept_mode(&self, caller: &Caller, bucket: &BucketName) -> Result<bool, OverwriteError> {
         if !self.cluster.store.settings().forbids_overwriting(bucket) {
             return Ok(false);
         }
-        if !self.security.rights(caller).allows(&Need::Write(bucket.clone())) {
+        let needs = [Need::Write(bucket.clone()), Need::Settings(bucket.clone())];
+        if !needs.iter().any(|need| self.security.rights(caller).allows(need)) {
             self.authorize(caller, &Need::Operate)?;
         }
         let (settings, unmark) = (Arc::clone(&self.settings), mark(bucket.clone(), None));
@@ -191,10 +192,13 @@ impl Overwriting {
     }
 
     /// A listing needs a majority in each partition, but a change of the mode needs only a majority of the members. So if
-    /// the listing fails, a node that stores nothing of the bucket takes it for empty.
+    /// the listing fails, and this node is a primary of every partition, its own store can show that the bucket is empty.
     async fn has_keys(&self, bucket: &BucketName) -> Result<bool, OverwriteError> {
         let (listed, bucket) = (self.lists_a_key(bucket).await, bucket.clone());
+        let ring = self.ring()?;
+        let has_all_partitions = ring.read().members().len() <= ring.read().replicas().get();
         if listed.is_err()
+            && has_all_partitions
             && matches!(self.cluster.store.read(move |store| has_records(store, &bucket)).await, Ok(false))
         {
             return Ok(false);

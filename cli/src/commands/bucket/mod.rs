@@ -267,11 +267,10 @@ async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Glo
     let (levels, changes) = (settings.levels(), settings.changes());
     if changes.is_empty() {
         let member = MemberConnection::open(global, STATUS_LIMIT).await?;
-        let before = member.layout.rules(&bucket);
-        let rules = rules.applied_to(before);
-        if rules.mode == SiblingMode::LastWriteWins && before.mode != rules.mode {
+        if rules.siblings == Some(Siblings::LastWriteWins) {
             prepare_overwriting(&bucket, &member, global, out).await?;
         }
+        let rules = rules.applied_to(member.layout.rules(&bucket));
         run_stage(vec![Change::Bucket { bucket, rules }], global, out).await?;
         return Ok(());
     }
@@ -295,17 +294,17 @@ async fn prepare_overwriting(
     out: &Out,
 ) -> Result<(), Failure> {
     let client = Session::open(global, CHECK_TIMEOUT).await?.client();
-    for other in plain.sharing_rules().iter().filter(|other| *other != plain) {
-        if other_types::has_keys(&client, other).await == Some(true) {
-            return Err(Failure::failed(format!(
-                "nothing was staged: {} has keys, and would become last-write-wins too",
-                other.label()
-            ))
-            .hint(format!(
-                "use `starling bucket overwrite {plain}` with `--type {}` or --both-types",
-                other.bucket_type()
-            )));
-        }
+    let is_change = member.layout.rules(plain).mode != SiblingMode::LastWriteWins;
+    for other in plain.sharing_rules().iter().filter(|other| is_change && *other != plain) {
+        let finding = match other_types::has_keys(&client, other).await {
+            Some(false) => continue,
+            Some(true) => "has keys",
+            None => "cannot be listed",
+        };
+        let message = format!("nothing was staged: {} {finding}, and would become last-write-wins too", other.label());
+        return Err(Failure::failed(message).hint(format!(
+            "use `starling bucket overwrite {plain}`, with the --type that you mean or with --both-types"
+        )));
     }
     let settings = member.control.settings(STATUS_LIMIT).await.map_err(|error| member.failure(error, Intent::Read))?;
     if settings.forbids_overwriting(plain) {
@@ -327,7 +326,7 @@ async fn overwrite(args: OverwriteArgs, global: &Global, out: &Out) -> Result<()
     out.print(&OverwriteReport { bucket: args.bucket.to_string(), changed, ttl_ms: args.ttl.map(millis) })
 }
 
-/// Changes the sibling mode whichever types have keys. False if the bucket has that mode already.
+/// Changes the sibling mode, even if both types have keys. False if the bucket has that mode already.
 async fn commit_overwriting(plain: &BucketName, global: &Global, timeout: Duration) -> Result<bool, Failure> {
     let member = MemberConnection::open(global, STATUS_LIMIT).await?;
     let rules = BucketRules { mode: SiblingMode::LastWriteWins, ..member.layout.rules(plain) };

@@ -42,6 +42,8 @@ pub struct Update {
     /// The new rules, or `None` if they do not change.
     pub rules: Option<BucketRules>,
     pub settings: Changes,
+    /// The request names last-write-wins, even if the bucket has that mode already.
+    pub overwrites: bool,
 }
 
 impl Owner {
@@ -143,7 +145,8 @@ impl Properties {
             }
         }
         if reasons.is_empty() {
-            Ok(Update { rules: (rules != self.rules).then_some(rules), settings })
+            let overwrites = mode == Some(SiblingMode::LastWriteWins);
+            Ok(Update { rules: (rules != self.rules).then_some(rules), settings, overwrites })
         } else {
             Err(reasons)
         }
@@ -154,7 +157,7 @@ impl Properties {
         let names = all_settings().map(|setting| setting.name()).chain([AnySetting::FEED]);
         let settings = names.map(|name| (name.to_owned(), None)).collect();
         let has_own_rules = self.owner.of_type().why_no_rules().is_none() && self.rules != BucketRules::default();
-        Update { rules: has_own_rules.then(BucketRules::default), settings }
+        Update { rules: has_own_rules.then(BucketRules::default), settings, overwrites: false }
     }
 
     fn replicas(&self, rules: BucketRules) -> ReplicaCount {

@@ -102,7 +102,11 @@ fn rejection(reasons: &Reasons) -> Response {
 }
 
 /// Applies an update. The rules are changed before the settings, because they need a majority vote, which can fail.
-async fn apply(api: &Api, who: &Authorized, bucket: BucketName, Update { rules, settings }: Update) -> Answer {
+async fn apply(api: &Api, who: &Authorized, bucket: BucketName, update: Update) -> Answer {
+    let Update { rules, settings, overwrites } = update;
+    if overwrites {
+        api.node.overwriting.accept_mode(&who.caller, &bucket).await.map_err(overwrite_error)?;
+    }
     if rules.is_none() && settings.is_empty() {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
@@ -147,7 +151,6 @@ async fn commit(
     let newest = api.node.cluster.serving_ring().map_err(|not| api.error(not.into()))?.newest().rules(&bucket);
     if rules.mode == SiblingMode::LastWriteWins && newest.mode != rules.mode {
         api.node.overwriting.check_namesakes(&bucket).await.map_err(overwrite_error)?;
-        api.node.overwriting.accept_mode(&who.caller, &bucket).await.map_err(overwrite_error)?;
     }
     let act = format!("change the replicas or the sibling mode of `{bucket}`");
     let config = Arc::clone(&api.node.bucket_config);
@@ -178,7 +181,7 @@ async fn settles(api: &Api, version: LayoutVersion) -> bool {
     tokio::time::timeout(SETTLE_TIMEOUT, api.node.bucket_config.wait_for(is_settled)).await.is_ok()
 }
 
-/// The caller has `operate` here, so nothing is denied.
+/// The caller has `settings` here, so nothing is denied.
 fn overwrite_error(error: OverwriteError) -> HttpError {
     match error {
         OverwriteError::Invalid(_) | OverwriteError::Denied(_) => HttpError::refused(StatusCode::CONFLICT, error),
