@@ -1,11 +1,12 @@
 //! The CLI imports, exports and watches tables.
 
 use std::fs;
+use std::process::Stdio;
 
 use serde_json::{Value, json};
-use starling_tests::{Cluster, Starling, text};
+use starling_tests::{Cluster, Starling, blocking, eventually, text};
 
-use super::{call, create_table, items, put_item};
+use super::{call, create_table, delete_table, items, put_item};
 
 const KEY: [(&str, &str); 2] = [("user", "S"), ("number", "N")];
 
@@ -113,4 +114,32 @@ async fn a_watch_prints_items_and_the_key_attributes_of_deleted_items() {
     call(&client, "DeleteItem", json!({ "TableName": "orders", "Key": key(7) })).await;
     let deleted = last_change();
     assert_eq!((&deleted["key_attributes"], deleted.get("item")), (&key(7), None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_watch_shows_the_key_of_a_table_that_was_created_again() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.patient_client().await;
+    let starling = Starling::of(&cluster);
+    create_table(&client, "orders", &KEY).await;
+    starling.json(0, &["bucket", "set", "orders", "--type=tables", "--feed=on"]);
+    // The command holds the watch at its first page, until the file `held` is removed.
+    let held = starling.home().join("held");
+    let exec = format!(
+        "--exec=cd {}; cat; [ -e began ] || touch began held; while [ -e held ]; do sleep 0.05; done",
+        starling.home().display()
+    );
+    let cursor = format!("--cursor-file={}/cursor", starling.home().display());
+    let watch = ["watch", "orders", "--type=tables", "--from=start", "--until-caught-up", "-ojson", &exec, &cursor];
+    let watch = starling.command(&watch).stdout(Stdio::piped()).spawn().unwrap();
+    eventually("the watch has its first page", || async { held.exists().then_some(()).ok_or(String::new()) }).await;
+
+    delete_table(&client, "orders").await;
+    create_table(&client, "orders", &[("id", "S")]).await;
+    let item = json!({ "id": { "S": "17" } });
+    put_item(&client, "orders", item.clone()).await;
+    fs::remove_file(held).unwrap();
+    let printed = String::from_utf8(blocking(|| watch.wait_with_output()).unwrap().stdout).unwrap();
+    let mut events = printed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    assert_eq!(events.rfind(|event| event["type"] == "change").expect(&printed)["key_attributes"], item);
 }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use clap::Args;
 use futures::TryStreamExt as _;
 use rustix::fs::{FileType, fstat};
-use starling_client::watch::{Cursor, Page, Watch};
+use starling_client::watch::{Cursor, Event, Page, Watch};
 use starling_client::{Bucket, Error, ErrorKind};
 
 use self::cursor_file::{CursorFile, parse_cursor};
@@ -105,7 +105,7 @@ pub async fn run(mut args: WatchArgs, global: &Global, out: &Out) -> Result<Exit
     // The first request does not wait for a change, so that the "watching" note appears immediately.
     let mut page = next_page(watch.clone().wait(Duration::ZERO), &args, &session, out).await?;
     let bucket = args.bucket.name();
-    let key_schema = if bucket.properties().holds_items() {
+    let mut key_schema = if bucket.properties().holds_items() {
         Some(describe(&bucket, &session, args.timeout).await?.key)
     } else {
         None
@@ -129,6 +129,10 @@ pub async fn run(mut args: WatchArgs, global: &Global, out: &Out) -> Result<Exit
         }
         watch = watch.after(page.cursor);
         page = next_page(watch.clone(), &args, &session, out).await?;
+        // The table may have been created again, with another key.
+        if key_schema.is_some() && page.events.contains(&Event::Reset) {
+            key_schema = Some(describe(&bucket, &session, args.timeout).await?.key);
+        }
     }
 }
 
