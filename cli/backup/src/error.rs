@@ -75,7 +75,7 @@ pub enum BackupError {
     )]
     NotInWholePoint(BucketName),
     #[error(
-        "nothing was changed, because the restore could split a transaction: {0}. If no transaction spans the restored \
+        "this run has changed nothing, because the restore could split a transaction: {0}. If no transaction spans the restored \
          keys and the other keys, pass `--allow-partial`"
     )]
     Split(#[from] crate::Split),

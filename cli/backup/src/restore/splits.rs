@@ -35,6 +35,8 @@ pub enum Split {
     UnselectedBucket(BucketName),
     #[error("{} is not in the restore point, and would keep its keys. Empty that bucket first", .0.label())]
     OtherBucket(BucketName),
+    #[error("{} has keys, and the other strict keys would stay as they are. Name an empty bucket with `--into`", .0.label())]
+    UsedBucket(BucketName),
     #[error("the other workers may choose another point. Give all workers the same time, such as `--at {closed}`")]
     WorkerWithoutTime { closed: String },
     #[error("the other workers may keep keys that are newer than the backup. Give all workers `--replace`")]
@@ -64,14 +66,17 @@ impl Restore {
                 && !self.plan.elsewhere.contains(bucket)
         };
         let others = if has_run_transactions { in_use.iter().filter(is_other).collect() } else { Vec::new() };
-        let left_out = self.left_out(others).await?;
-        let may_keep_keys = !self.options.replaces && strict.iter().any(|bucket| in_use.contains(bucket));
+        let left_out = self.left_out(&strict, others).await?;
+        // Each run gives revived values other expiry times, so the keys of the interrupted run would count as newer.
+        let can_compare = !(self.is_resumed() && self.options.revives_expired);
+        let may_keep_keys =
+            !self.options.replaces && can_compare && strict.iter().any(|bucket| in_use.contains(bucket));
         if left_out.is_none() && !may_keep_keys {
             return Ok(());
         }
         let Counts { created, changed, deleted, .. } = self.strict_differences().await?;
-        let (written, kept) =
-            if self.options.replaces { (created + changed + deleted, 0) } else { (created, changed + deleted) };
+        let kept = if self.options.replaces { 0 } else { changed + deleted };
+        let written = created + changed + deleted - kept;
         // The other workers write keys even if this worker does not.
         let writes_keys = written > 0 || self.options.partitions.is_some();
         let split = left_out.or((kept > 0).then_some(Split::KeptKeys { written, kept }));
@@ -103,12 +108,26 @@ impl Restore {
         }
     }
 
-    /// The strict keys that the restore does not look at. `others` are the strict buckets that only the cluster has.
-    /// A copy under a new name shares no transaction with any other bucket.
-    async fn left_out(&self, others: Vec<&BucketName>) -> Result<Option<Split>, BackupError> {
-        if self.options.into.is_some() {
+    /// Like [`Restore::unrestored_keys`], but a new copy shares no transaction with any other bucket. `strict` are the
+    /// restored buckets, by their names in the cluster.
+    async fn left_out(&self, strict: &[BucketName], others: Vec<&BucketName>) -> Result<Option<Split>, BackupError> {
+        if self.buckets().iter().all(|(bucket, into)| *bucket == into) {
+            return self.unrestored_keys(others).await;
+        }
+        // An interrupted run or another worker may have begun the copy.
+        if self.is_resumed() || self.options.partitions.is_some() {
             return Ok(None);
         }
+        for bucket in strict.iter().filter(|bucket| !self.is_missing_table(bucket)) {
+            if self.has_keys(bucket).await? {
+                return Ok(self.unrestored_keys(others).await?.map(|_| Split::UsedBucket(bucket.clone())));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The strict keys that the restore does not look at. `others` are the strict buckets that only the cluster has.
+    async fn unrestored_keys(&self, others: Vec<&BucketName>) -> Result<Option<Split>, BackupError> {
         if !self.options.prefix.is_empty() {
             return Ok(Some(Split::Prefix));
         }

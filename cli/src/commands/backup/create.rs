@@ -72,9 +72,9 @@ const NOTABLE_STALL: Duration = Duration::from_secs(30);
 /// After a signal, `--follow` has this long for its last point. The Helm chart's grace period is longer.
 const STOP_WITHIN: Duration = Duration::from_secs(45);
 /// Before one of several workers ends, it waits this long for the last cuts of the other workers.
-const WORKER_LINGERS: Duration = Duration::from_secs(2);
+const LAST_CUT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A worker then waits this many times for the other workers to save its last cut.
-const MOST_LINGERINGS: usize = 10;
+const LAST_CUT_POLLS: usize = 10;
 /// After this time without a whole point, `--follow` stops recording its points, so that the backup's age grows.
 const RECORD_SPLIT_FOR: Duration = Duration::from_secs(5 * 60);
 
@@ -213,7 +213,7 @@ impl<'a> Job<'a> {
         let mut failed_cuts = 0;
         for number in 1..=MOST_POINTS {
             let point = self.next_point(IfIdle::Write).await?.expect("the point is not skipped");
-            self.out.print(&PointReport::from(&point))?;
+            self.print(&point)?;
             if !self.lacks_proof(&point) {
                 self.record().await;
             }
@@ -249,7 +249,8 @@ impl<'a> Job<'a> {
         ))
     }
 
-    /// Takes points until `stop` is notified. It finishes the running point, because that point may have opened a cut.
+    /// Takes points until `stop` is notified, or the reader of the output has ended. It finishes the running point,
+    /// because that point may have opened a cut.
     async fn follow(&mut self, interval: Duration, stop: &Notify) -> Result<(), Failure> {
         self.note(&format!("taking a restore point every {}, until ctrl-C", humantime::format_duration(interval)));
         let record_every = if self.backup.is_one_of_several_workers() { WORKER_RECORDS_EVERY } else { RECORD_EVERY };
@@ -265,8 +266,9 @@ impl<'a> Job<'a> {
                 let has_changed = previous != shortfall;
                 let lags = shortfall.is_none() && point.complete_through.until(point.closed) >= NOTABLE_LAG;
                 let is_trouble = has_changed || lags || !point.rescanned.is_empty() || began.elapsed() >= NOTABLE_STALL;
-                if self.out.is_json() || is_first || point.is_full || is_trouble {
-                    self.out.print(&PointReport::from(&point))?;
+                let is_shown = self.out.is_json() || is_first || point.is_full || is_trouble;
+                if is_shown && !self.print(&point)? {
+                    return Ok(());
                 }
                 match &shortfall {
                     Some(shortfall) if has_changed => self.warn(&format!("{shortfall}; each point tries again")),
@@ -308,8 +310,8 @@ impl<'a> Job<'a> {
         if !self.backup.is_one_of_several_workers() || self.allows_split {
             return Ok(());
         }
-        for _ in 0..MOST_LINGERINGS {
-            self.backup.pause(self.control.as_ref(), WORKER_LINGERS).await;
+        for _ in 0..LAST_CUT_POLLS {
+            self.backup.pause(self.control.as_ref(), LAST_CUT_POLL_INTERVAL).await;
             if self.backup.is_invited() {
                 self.complete().await?;
             } else if self.backup.is_cut_shared().await? {
@@ -389,6 +391,14 @@ impl<'a> Job<'a> {
         let Err(error) = self.backup.record(control, self.follows).await else { return true };
         self.warn(&format!("the restore point is stored, but `starling doctor` does not know of it: {error}"));
         self.is_temporary(&error)
+    }
+
+    /// Returns false if the reader has ended, as `tee` does at ctrl-C. The backup alone decides the exit code.
+    fn print(&self, point: &Point) -> Result<bool, Failure> {
+        match self.out.print(&PointReport::from(point)) {
+            Err(failure) if failure.kind == Kind::ReaderGone => Ok(false),
+            printed => printed.map(|()| true),
+        }
     }
 
     fn note(&self, text: &str) {

@@ -98,7 +98,7 @@ async fn an_idle_worker_that_has_missed_a_cut_opens_another_and_a_prune_keeps_th
     let deposit = || run(&clis[0], &format!("transact --add bank {key} 1"));
     let wait_for_balance = async |balance: &str| {
         eventually("the last whole point has the deposit", || async {
-            clis[0].run(&target.restore_args(&["--whole", "--into", "copy", "--replace"]));
+            clis[0].run(&target.restore_args(&["--whole", "--into", "copy", "--replace", "--allow-partial"]));
             let restored = clis[0].run(&["strict", "get", "copy", &key, "--raw"]).text();
             if restored == balance { Ok(()) } else { Err(restored) }
         })

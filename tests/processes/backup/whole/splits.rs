@@ -79,6 +79,10 @@ async fn a_restore_of_some_strict_keys_needs_a_flag_unless_it_makes_a_copy() {
     assert_eq!(balance(&starling, "east", "0"), "4");
     assert_eq!(counts(&target.restore(&["--replace", "--bucket", "east", "--bucket", "west"])), "2 changed");
     assert_eq!(counts(&target.restore(&["--bucket", "east", "--into", "copy"])), "1 created");
+
+    run(&starling, "transact --add east 0 -1 --add west 0 1");
+    assert!(target.refusal(&["--replace", "--bucket", "east", "--into", "east"]).contains("leaves out west"));
+    assert!(target.refusal(&["--replace", "--bucket", "east", "--into", "west"]).contains("west (strict) has keys"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

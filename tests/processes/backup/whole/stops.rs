@@ -1,7 +1,7 @@
 //! A stopped `backup create --follow` ends with a whole point, or fails.
 
 use rustix::process::Signal;
-use starling_tests::Starling;
+use starling_tests::{Starling, blocking};
 
 use super::splits::balance;
 use crate::backup::follower::Follower;
@@ -43,6 +43,17 @@ async fn a_stopped_worker_waits_until_the_other_worker_has_saved_their_cut() {
     assert_eq!(first.exit_code(), Some(0));
     assert_eq!(target.restore(&["--whole", "--into", "copy"])["created"], 42);
     assert_eq!(balance(&starling, "copy", "bob"), "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_without_a_whole_point_fails_even_if_nobody_reads_its_output() {
+    let (_cluster, starling, _) = single_node().await;
+    let target = Target::new(&starling, "backups");
+    run(&starling, TRANSFER);
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut create = starling.command(&target.backup_args("create", &["--partitions", "0-31"]));
+    assert_eq!(blocking(|| create.stdout(writer).output().unwrap()).status.code(), Some(4));
 }
 
 async fn start(target: &Target<'_>, flags: &[&str]) -> Follower {
