@@ -159,7 +159,7 @@ pub const KEYS: &[Key] = &[
     key(
         "allow_downgrade",
         "off",
-        "With `on`, the cluster stores no format that the last release cannot read: deleted tables keep their space, and backups can split transactions",
+        "With `on`, the cluster stores no format that the last release cannot read: deleted tables keep their space, and backups have no whole points",
     ),
     key(
         "encrypted_and_backed_up",
