@@ -146,7 +146,7 @@ impl RequestRing {
         self.traces.first().filter(|_| self.traces.len() == RING_SIZE)?.request.date()
     }
 
-    /// No receipt that has made room for newer ones has a later timestamp. None while there is room.
+    /// An upper bound on the timestamps of the receipts that were evicted for newer ones. None if the list is not full.
     pub(crate) fn crowded_out_until(&self) -> Option<WallTime> {
         self.receipts.oldest_if_full().map(|trace| trace.stamp.wall())
     }

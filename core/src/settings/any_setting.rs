@@ -24,7 +24,8 @@ pub enum AnySetting {
     Restored,
     /// Like [`AnySetting::LastBackup`], but only continuous backups set it, and only for tables.
     LastContinuousBackup,
-    /// The type that alone has asked for the sibling mode of this plain bucket. Nodes set it, and reports do not list it.
+    /// Marks a plain bucket that is last-write-wins only because its namesake was made overwriting. The value is the type
+    /// of that namesake. Nodes set it, and reports do not list it.
     /// See [`Settings::forbids_overwriting`](super::Settings::forbids_overwriting).
     OverwritesFor,
 }

@@ -71,9 +71,9 @@ const NOTABLE_STALL: Duration = Duration::from_secs(30);
 
 /// After a signal, `--follow` has this long for its last point. The Helm chart's grace period is longer.
 const STOP_WITHIN: Duration = Duration::from_secs(45);
-/// Before one of several workers ends, it waits this long for the last cuts of the other workers.
+/// The pause between a stopping worker's checks of whether the other workers have saved the last cut.
 const LAST_CUT_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// A worker then waits this many times for the other workers to save its last cut.
+/// A stopping worker fails after this many checks.
 const LAST_CUT_POLLS: usize = 10;
 /// After this time without a whole point, `--follow` stops recording its points, so that the backup's age grows.
 const RECORD_SPLIT_FOR: Duration = Duration::from_secs(5 * 60);

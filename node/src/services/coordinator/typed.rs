@@ -28,7 +28,7 @@ use crate::services::coordinator::get::ReadFor;
 use crate::services::coordinator::route::{Attempt, attempt_of};
 use crate::services::coordinator::{Coordinator, Request, invalid};
 
-/// A read without which an update can go on may take the time that the request has left, divided by this number.
+/// An optional read before an update gets the request's remaining time, divided by this number.
 const READ_TIMEOUT_DIVISOR: u32 = 4;
 
 /// Whether a request has already brought this node's copy of its key up to date.

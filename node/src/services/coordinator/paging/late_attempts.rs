@@ -17,9 +17,9 @@ use crate::services::coordinator::{Coordinator, Request};
 const PATIENCE: Duration = Duration::from_secs(1);
 
 impl Coordinator {
-    /// Takes merged objects whose copies have differed. Those with a doubtful sibling are repaired on all available
-    /// primaries, and then get what the primaries have kept. If a primary fails meanwhile, they stay as they are, because
-    /// the sibling may be an acknowledged write.
+    /// Removes late attempts from `differing`, the merged objects whose replicas have disagreed. A key with a doubtful
+    /// sibling is read with repair from all available primaries, and the result is merged into its object. If that read
+    /// fails, the object keeps the sibling, which may be an acknowledged write.
     pub(in crate::services::coordinator) async fn drop_late_attempts(
         self: &Arc<Self>,
         request: &Request,
