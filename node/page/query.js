@@ -140,13 +140,23 @@ async function choose(own, candidates, fields) {
   const readings = [...new Map(candidates.map((reading) => [JSON.stringify(reading), reading])).values()];
   const matching = [];
   for (const reading of readings.length > 1 ? readings : []) {
-    const page = await ask(own.target, reading, { limit: 1, values: false }).catch((error) =>
+    const page = await ask(own.target, inOrderOfText(reading), { limit: 1, values: false }).catch((error) =>
       error instanceof Refused && error.kind === "invalid" ? null : Promise.reject(error),
     );
     if (page?.entries.length || page?.next) matching.push(reading);
   }
   Object.assign(own, { conditions: matching[0] ?? readings[0] });
   own.notes.push(...matching.slice(1).map((other) => `Other keys match ${describe(other, fields)}.`));
+}
+
+/**
+ * The node refuses text bounds for numbers of different widths. That must not look as if no text were within the bounds.
+ * @param {Conditions} reading
+ * @returns {Conditions}
+ */
+function inOrderOfText(reading) {
+  const hasTextBounds = (reading.from || reading.through)?.startsWith('"');
+  return hasTextBounds ? { ...reading, prefix: reading.prefix ?? "" } : reading;
 }
 
 /**
