@@ -257,6 +257,8 @@ faults! {
     WithholdDueTombstone = "withhold-due-tombstone",
     /// R38: a key forgets a retried write as quickly as an ordinary write.
     ForgetRetries = "forget-retries",
+    /// R38: a replica ignores its log of dropped receipts, so a late attempt returns after many newer retries.
+    ForgetDroppedReceipts = "forget-dropped-receipts",
     /// A fast read assumes that every fingerprint matches the coordinator's copy.
     TrustAnyFingerprint = "trust-any-fingerprint",
     /// R38: a late receipt marks its write as superseded, without proof.
