@@ -406,8 +406,9 @@ impl ControlService for Control {
 
     async fn mark_copied(self, bucket: BucketName) -> Result<bool, ControlError> {
         let is_linked = self.node.regions.mark_copied(bucket.clone()).await?;
-        if bucket.properties().uses_paxos() {
-            // Any member may get the repetition of a transaction. Gossip brings the mark to the members that do not answer.
+        if bucket.properties().uses_paxos() || bucket.properties().has_counters() {
+            // Any member may get the repetition of a transaction, or of an import of counters.
+            // Gossip brings the mark to the members that do not answer.
             self.node.bucket_config.sync_members(&bucket).await?;
         }
         Ok(is_linked)
