@@ -158,15 +158,17 @@ pub fn coordinate(
     let (stamp, value_hash) = (next_stamp(object, &write), write.value.hash());
     let sibling = Sibling { dot, stamp, request: write.request, value_hash, value: write.value };
     let trace = sibling.trace();
-    // This may be a late attempt that other replicas will drop, so the values that its writer has not seen must stay.
-    let may_be_dropped = !write.is_retry && object.may_be_late(write.request) && has_room_for(object, &sibling, limits);
-    let superseded = if may_be_dropped { write.seen } else { write.kind.superseded(object, write.seen) };
+    let may_be_dropped = write.kind == ValueKind::LastWriteWins && !write.is_retry && object.may_be_late(write.request);
     let mut after = object.clone();
-    after.supersede(&superseded, sibling);
+    if may_be_dropped {
+        add_possibly_late(&mut after, &write.seen, sibling, limits);
+    } else {
+        after.supersede(&write.kind.superseded(object, write.seen), sibling);
+    }
     if write.is_retry {
         after.add_receipt(trace);
     }
-    check_limits(object, &after, limits)?;
+    check_limits(object, &after, if may_be_dropped { &HIGHEST_LIMITS } else { limits })?;
     if fault::is_on(Fault::ExpireByWriting) {
         after.forget_expired(write.wall.wall());
     }
@@ -211,8 +213,15 @@ pub(crate) fn next_stamp(object: &Object, write: &Mutation) -> Hlc {
     Hlc::next(write.wall, if fault::is_on(Fault::WallStampOnly) { None } else { seen })
 }
 
-fn has_room_for(object: &Object, sibling: &Sibling, limits: &ObjectLimits) -> bool {
-    object.siblings().len() < limits.siblings && object.value_bytes() + sibling.value.size() <= limits.bytes
+/// Adds a last-write-wins write that other replicas may drop as a late attempt (R38). So the values that its writer has not
+/// seen stay. If the key is full, only the values that began later stay. Otherwise the writes of a client whose clock is
+/// behind would pile up.
+fn add_possibly_late(object: &mut Object, seen: &CausalContext, sibling: Sibling, limits: &ObjectLimits) {
+    let (dot, request) = (sibling.dot, sibling.request);
+    object.supersede(seen, sibling);
+    if object.siblings().len() > limits.siblings || object.value_bytes() > limits.bytes {
+        object.replace(|other| other.dot != dot && !other.began_after(request), std::iter::empty());
+    }
 }
 
 /// A write that reduces the number of siblings or bytes is accepted even above the limits, so conflicts can always be

@@ -229,8 +229,8 @@ impl GetMachine {
         self.answered && self.phase == Phase::Done
     }
 
-    /// Whether the answer has a doubtful sibling that the repaired replicas may have dropped (R38). A second read tells.
-    pub fn is_doubtful(&self, answer: &Answer) -> bool {
+    /// Whether the answer has a possibly late sibling that the repaired replicas may have dropped (R38).
+    pub fn needs_reread(&self, answer: &Answer) -> bool {
         let Some(holders) = self.plan.holders.filter(|_| answer.met) else { return false };
         let horizon = self.replies.iter().filter_map(|reply| reply.receipt_horizon).max();
         let is_confirmed =

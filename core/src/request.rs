@@ -41,6 +41,9 @@ use crate::wall::WallTime;
 /// Number of superseded requests that an object remembers. All but one of them are the newest.
 pub const RING_SIZE: usize = 8;
 
+/// A retry is refused if its id is dated further ahead of the cluster's time.
+pub const MAX_DATE_AHEAD: Duration = Duration::from_mins(10);
+
 /// A key is hot if all its newest traces are younger than this.
 const HOT_WITHIN: Duration = Duration::from_secs(2);
 
@@ -146,9 +149,13 @@ impl RequestRing {
         self.traces.first().filter(|_| self.traces.len() == RING_SIZE)?.request.date()
     }
 
-    /// An upper bound on the timestamps of the receipts that were evicted for newer ones. None if the list is not full.
+    /// An upper bound on the timestamps of the receipts that were evicted for newer ones, and on the dates of those whose
+    /// writes were replaced. None if the list is not full.
     pub(crate) fn crowded_out_until(&self) -> Option<WallTime> {
-        self.receipts.oldest_if_full().map(|trace| trace.stamp.wall())
+        let stamp = self.receipts.oldest_if_full()?.stamp.wall();
+        // A date is later than its timestamp if the client's clock is ahead.
+        let date = self.dropped_up_to().unwrap_or(stamp);
+        Some(date.clamp(stamp, stamp.after(MAX_DATE_AHEAD)))
     }
 
     /// A timestamp far in the future is not recent, so that a wrong clock cannot make a key hot for long.

@@ -433,21 +433,21 @@ fn waiting_for_repair_answers_only_when_the_quorum_holds_it() {
 }
 
 #[test]
-fn a_result_is_doubtful_if_a_repair_has_spread_a_write_that_is_older_than_the_receipts() {
-    let is_doubtful = |first: Object, second: Object| {
+fn a_get_reads_again_if_a_repair_has_spread_a_write_that_is_older_than_the_receipts() {
+    let needs_reread = |first: Object, second: Object| {
         let (mut get, _) = GetMachine::start(waiting(r("2")));
         let events = [found(1, first), found(2, second), unreachable(3), repaired(1), repaired(2)];
         let answer = events.into_iter().flat_map(|event| get.step(ms(1), event)).find_map(|action| match action {
             Action::Answer(answer) => Some(answer),
             Action::Ask { .. } | Action::Repair { .. } => None,
         });
-        get.is_doubtful(&answer.unwrap())
+        get.needs_reread(&answer.unwrap())
     };
-    assert!(is_doubtful(dated_rival(1), often_retried()));
-    assert!(!is_doubtful(dated_rival(3), often_retried()), "the key would still have the receipt");
-    assert!(!is_doubtful(dated_rival(1), version(3)), "the key has dropped no receipt");
+    assert!(needs_reread(dated_rival(1), often_retried()));
+    assert!(!needs_reread(dated_rival(3), often_retried()), "the key would still have the receipt");
+    assert!(!needs_reread(dated_rival(1), version(3)), "the key has dropped no receipt");
     let both = merged([dated_rival(1), often_retried()]);
-    assert!(!is_doubtful(both.clone(), both), "a majority has kept the write");
+    assert!(!needs_reread(both.clone(), both), "a majority has kept the write");
 }
 
 #[test]

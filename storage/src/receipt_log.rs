@@ -21,8 +21,8 @@ const PREFIX: &[u8] = b"receipt/";
 const FORMAT: u8 = 1;
 /// More attempts of one write are not looked up.
 const MAX_ATTEMPTS: usize = 64;
-/// About one new entry in this many deletes old entries, and up to four times as many.
-const TRIM_EVERY: usize = 64;
+/// The most entries that one step of trimming deletes.
+const TRIM_STEP: usize = 1024;
 
 /// The log as one batch sees it.
 pub(crate) struct ReceiptLog<'a> {
@@ -52,22 +52,16 @@ impl<'a> ReceiptLog<'a> {
     }
 
     pub fn write(self, batch: &mut Batch) {
-        let trims = self.added.values().filter(|receipt| receipt.trace.request.0.is_multiple_of(TRIM_EVERY as u128));
-        if let Some(newest) = trims.clone().map(|receipt| receipt.trace.stamp.wall()).max() {
-            self.trim(batch, newest.before(DroppedReceipt::AGE), 4 * TRIM_EVERY * trims.count());
-        }
         for (key, receipt) in self.added {
             batch.put(Space::Meta, key, encode(&receipt));
         }
     }
+}
 
-    /// A read that fails leaves the entries to a later batch.
-    fn trim(&self, batch: &mut Batch, before: WallTime, most: usize) {
-        let old = KeyRange::spanning(PREFIX, prefix_of(RequestId::dated(before, 0)));
-        for (key, _) in old.first(self.engine, Space::Meta, most).unwrap_or_default() {
-            batch.delete(Space::Meta, key.to_vec());
-        }
-    }
+/// The keys of the oldest entries, if their ids are dated before this time.
+pub(crate) fn oldest_keys(engine: &dyn Engine, before: WallTime) -> Result<Vec<Vec<u8>>, EngineError> {
+    let old = KeyRange::spanning(PREFIX, prefix_of(RequestId::dated(before, 0)));
+    Ok(old.first(engine, Space::Meta, TRIM_STEP)?.into_iter().map(|(key, _)| key.to_vec()).collect())
 }
 
 fn prefix_of(request: RequestId) -> Vec<u8> {
@@ -117,15 +111,13 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_stays_for_a_week() {
+    fn a_new_entry_deletes_no_old_one_and_trimming_finds_only_the_old() {
         let engine = MemoryEngine::open(MemoryDisk::default());
         let old = receipt(WallTime(1_000), 1);
-        let is_kept = || !ReceiptLog::new(&engine).find(old.trace.request).unwrap().is_empty();
         store(&engine, &old);
-        store(&engine, &receipt(WallTime(1_000).after(DroppedReceipt::AGE), 0));
-        assert!(is_kept());
-        store(&engine, &receipt(WallTime(1_001).after(DroppedReceipt::AGE), 0));
-        assert!(!is_kept());
+        store(&engine, &receipt(WallTime(2_000).after(DroppedReceipt::AGE), 0));
+        assert!(oldest_keys(&engine, WallTime(999)).unwrap().is_empty());
+        assert_eq!(oldest_keys(&engine, WallTime(2_000)).unwrap(), [entry_key(&old)]);
     }
 
     /// Stores keep these bytes. If the test fails, fix the code and not the test.

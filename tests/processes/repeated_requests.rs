@@ -1,14 +1,16 @@
 //! Request ids: a repeated write stays one write, whichever node gets it.
 
 use std::future::IntoFuture as _;
+use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use starling_checker::Assertion::{AcknowledgedWriteLost, FailedWriteVisible, ReplicasDiffer, Resurrected, ShownTwice};
-use starling_client::Bucket;
 use starling_client::scan::Entry;
+use starling_client::{Bucket, new_request_id};
 use starling_core::ids::RequestId;
+use starling_core::object::Value;
 use starling_core::request::{MAX_RECEIPTS, RING_SIZE};
-use starling_proto::data::RequestError;
+use starling_proto::data::{PutRequest, RequestError};
 use starling_proto::strict::REQUEST_FORGOTTEN;
 use starling_tests::{Cluster, PATIENT_NODES, Recorder, eventually, level, put_request, short_or_soak, texts};
 
@@ -254,4 +256,44 @@ async fn first_attempts_that_only_an_absent_node_has_stored_stay_hidden_after_ma
     assert!(listed.keys().listing().await.unwrap().found.keys.is_empty());
     let entries: Vec<Entry> = scanned.scan().ordered(None).try_concat().await.unwrap();
     assert!(entries.is_empty());
+}
+
+/// n1 misses all retries, so only the other nodes have logged the receipt of the delete.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_late_first_attempt_of_a_delete_removes_no_later_value_at_any_quorum() {
+    let mut cluster = Cluster::start_without_anti_entropy(3).await;
+    let bucket = cluster.patient_client().await.bucket("carts").unwrap();
+    bucket.put("top", "first").await.unwrap();
+    cluster.kill_noticed(&[1]).await;
+    let request = new_request_id();
+    bucket.delete("top").request(request).await.unwrap();
+    for number in 0..MAX_RECEIPTS + RING_SIZE {
+        let context = bucket.get("top").await.unwrap().context();
+        bucket.put("top", number.to_string()).context(context).request(new_request_id()).await.unwrap();
+    }
+    let latest = texts(&bucket.get("top").await.unwrap());
+
+    cluster.restart(1).await;
+    for w in ["one", "quorum"] {
+        let mut late = PutRequest { value: Value::Tombstone, w: level(w), ..put_request("carts", "top", "", request) };
+        late.options.first_attempt = true;
+        let answer = cluster.direct(1).await.put(late).await;
+        assert!(answer.is_err() || answer.is_ok_and(|reply| reply.repeated), "w={w}");
+        assert_eq!(texts(&bucket.get("top").r(level("all")).await.unwrap()), latest, "w={w}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_whose_clock_is_far_ahead_can_write_but_cannot_retry() {
+    let cluster = Cluster::start(1).await;
+    let ahead = |number| RequestId::dated(new_request_id().date().unwrap().after(Duration::from_hours(1)), number);
+    let mut first = put_request("carts", "top", "figs", ahead(1));
+    first.options.first_attempt = true;
+    cluster.direct(1).await.put(first).await.unwrap();
+
+    let bucket = cluster.patient_client().await.bucket("carts").unwrap();
+    let refused = bucket.put("top", "milk").request(ahead(2)).send().await.unwrap_err();
+    assert_eq!(refused.code(), Some(REQUEST_FORGOTTEN), "{refused}");
+    assert!(refused.to_string().contains("correct the client's clock"), "{refused}");
+    assert_eq!(texts(&bucket.get("top").await.unwrap()), ["figs"]);
 }

@@ -50,7 +50,7 @@ impl RecordBatch<'_> {
     /// The log cannot be read, or the record cannot be changed.
     pub fn drop_late_attempts(&mut self, at: Slot) -> Result<(), StoreError> {
         let mut logged = Vec::new();
-        for sibling in self.plain_object(at).into_iter().flat_map(Object::doubtful_siblings) {
+        for sibling in self.plain_object(at).into_iter().flat_map(Object::possibly_late_siblings) {
             logged.extend(self.receipts.find(sibling.request)?);
         }
         if logged.is_empty() {

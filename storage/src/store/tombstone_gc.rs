@@ -33,10 +33,11 @@ use starling_core::wall::WallTime;
 use tokio::sync::watch;
 
 use super::Store;
-use crate::engine::{Engine, EngineError};
+use crate::engine::{Engine, EngineError, Space};
 use crate::error::StoreError;
 use crate::gc_index;
 use crate::meta;
+use crate::receipt_log;
 use crate::shared::lock;
 
 /// The maximum number of promises at a time. There is at most one for each partition.
@@ -342,6 +343,21 @@ impl Store {
     ) -> Result<Vec<(WallTime, ObjectKey)>, StoreError> {
         self.check_health()?;
         Ok(gc_index::expired(&*self.shared.engine, partition, by, after, limit)?)
+    }
+
+    /// Deletes the oldest dropped receipts that are dated before this time, and returns their number.
+    /// Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the store does not serve, or the commit fails.
+    pub fn trim_receipt_log(&self, before: WallTime) -> Result<usize, StoreError> {
+        self.check_health()?;
+        let old = receipt_log::oldest_keys(&*self.shared.engine, before)?;
+        let count = old.len();
+        if count > 0 {
+            self.write_meta(|batch| old.into_iter().for_each(|key| batch.delete(Space::Meta, key)))?;
+        }
+        Ok(count)
     }
 
     fn is_in(&self, epoch: Epoch) -> bool {

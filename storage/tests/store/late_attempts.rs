@@ -24,6 +24,9 @@ on_every_machine![
     a_delayed_attempt_writes_nothing,
     a_delayed_attempt_at_another_node_does_not_win_by_its_timestamp,
     a_delayed_attempt_at_a_node_that_has_missed_its_retry_replaces_no_later_write,
+    a_delayed_attempt_replaces_no_later_write_at_the_limit_of_siblings,
+    a_delayed_attempt_of_a_client_whose_clock_is_ahead_writes_nothing,
+    only_trimming_ends_the_log,
 ];
 
 const RETRIES: u64 = 2 * MAX_RECEIPTS as u64;
@@ -153,6 +156,49 @@ fn a_delayed_attempt_at_a_node_that_has_missed_its_retry_replaces_no_later_write
     let late = Mutation { kind: ValueKind::LastWriteWins, wall: Hlc::from_millis(NOW.0), ..first_attempt(1) };
     merge(&store, &key, &holder_of([later.clone(), late]).object);
     assert_eq!(winner(&store, &key), later.request);
+}
+
+fn a_delayed_attempt_replaces_no_later_write_at_the_limit_of_siblings(machine: &dyn Machine) {
+    let [key] = our_keys();
+    let store = open(machine.engine());
+    retry_often(&store, &key);
+    let later = Mutation { kind: ValueKind::LastWriteWins, ..first_attempt(1_000) };
+    let late = Mutation { kind: ValueKind::LastWriteWins, wall: Hlc::from_millis(NOW.0), ..first_attempt(1) };
+    merge(&store, &key, holder_of([later.clone()]).write_within(1, late));
+    assert_eq!(winner(&store, &key), later.request);
+}
+
+#[test]
+fn the_writes_of_a_client_whose_clock_is_behind_win_and_do_not_pile_up() {
+    let overwrite = |n| Mutation { kind: ValueKind::LastWriteWins, ..first_attempt(n) };
+    let mut peer = holder_of([overwrite(5_000)]);
+    for n in 1..20 {
+        let object = peer.write_within(4, overwrite(n));
+        assert!(object.siblings().len() <= 4);
+        assert_eq!(object.present(ValueKind::LastWriteWins, NOW)[0].request, overwrite(n).request);
+    }
+}
+
+fn a_delayed_attempt_of_a_client_whose_clock_is_ahead_writes_nothing(machine: &dyn Machine) {
+    let [key] = our_keys();
+    let store = open(machine.engine());
+    let ahead = |n| RequestId::dated(WallTime(60_000 + n), n);
+    for n in 1..=RETRIES {
+        write(&store, &key, Mutation { request: ahead(n), ..retry(n, &held(&store, &key)) }).unwrap();
+    }
+    let late = Mutation { request: ahead(1), wall: Hlc::from_millis(NOW.0), ..first_attempt(1) };
+    assert_eq!(write(&store, &key, late.clone()), Ok(Coordinated::Repeated));
+    merge(&store, &key, &holder_of([late]).object);
+    assert_eq!(stored(&store, &key), Some(set(["v64"])));
+}
+
+fn only_trimming_ends_the_log(machine: &dyn Machine) {
+    let [key] = our_keys();
+    let store = open(machine.engine());
+    retry_often(&store, &key);
+    assert_eq!(store.trim_receipt_log(WallTime(1_000)), Ok(0));
+    assert_eq!(store.trim_receipt_log(NOW), Ok(MAX_RECEIPTS));
+    assert_eq!(write(&store, &key, first_attempt(1)), Ok(Coordinated::Minted));
 }
 
 fn winner(store: &Store, key: &ObjectKey) -> RequestId {

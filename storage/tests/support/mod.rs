@@ -234,7 +234,11 @@ impl Peer {
     }
 
     pub fn write(&mut self, write: Mutation) -> &Object {
-        let limits = ObjectLimits { siblings: usize::MAX, bytes: usize::MAX };
+        self.write_within(usize::MAX, write)
+    }
+
+    pub fn write_within(&mut self, siblings: usize, write: Mutation) -> &Object {
+        let limits = ObjectLimits { siblings, bytes: usize::MAX };
         coordinate(&mut self.object, &mut self.own_counter, write, &self.minter, &limits).unwrap();
         &self.object
     }

@@ -107,6 +107,7 @@ impl Coordinator {
         let (kind, (w, pw)) = (ValueKind::of(request.ring.read(), &put.key), self.write_levels(request, &put));
         let quorum = Quorum::of_write(w, pw, request.ring.read().replicas_of(put.key.bucket())).map_err(invalid)?;
         self.check_clock(kind)?;
+        self.check_date_of_retry(&put, time.now)?;
         let updates = put.options.update.and(put.key.bucket().properties().data_type());
         let returns_clock = put.options.regions.is_some_and(|regions| regions > 1);
         let mut seen = if put.options.receipt_only {

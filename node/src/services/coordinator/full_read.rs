@@ -24,14 +24,14 @@ use crate::services::coordinator::{Coordinator, Request, Task, invalid};
 use crate::support::admission::Admitted;
 use crate::support::telemetry::labels::LegCall;
 
-/// How often a [doubtful](GetMachine::is_doubtful) result is read again. Once is enough for the attempts that one node holds.
-/// The writes of a client whose clock is behind can make every result of a hot key doubtful.
+/// The limit of [rereads](GetMachine::needs_reread). One is enough for the attempts that one node holds. If the clocks of
+/// clients differ, every result of a hot key can ask for another.
 const MAX_REREADS: usize = 2;
 
 /// The result of one pass.
 struct Merged {
     answer: Answer,
-    is_doubtful: bool,
+    needs_reread: bool,
 }
 
 impl Coordinator {
@@ -46,7 +46,7 @@ impl Coordinator {
     ) -> Result<Answer, RequestError> {
         let mut merged = self.read_once(purpose, &request, &get, quorum, admitted, fast_read_took).await?;
         for _ in 0..MAX_REREADS {
-            if !merged.is_doubtful {
+            if !merged.needs_reread {
                 break;
             }
             merged = self.read_once(purpose, &request, &get, quorum, self.admission.admit(0)?, fast_read_took).await?;
@@ -162,8 +162,9 @@ impl Task {
                     }
                     Action::Answer(answer) => {
                         coordinator.count_hedges(&answer.replicas);
-                        let is_doubtful = self.key.bucket().properties().has_siblings() && machine.is_doubtful(&answer);
-                        drop(reply.take().map(|reply| reply.send(Ok(Merged { answer, is_doubtful }))));
+                        let needs_reread =
+                            self.key.bucket().properties().has_siblings() && machine.needs_reread(&answer);
+                        drop(reply.take().map(|reply| reply.send(Ok(Merged { answer, needs_reread }))));
                     }
                 }
             }

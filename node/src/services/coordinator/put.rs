@@ -25,7 +25,7 @@ use starling_proto::data::{Expiry, GetRequest, PutReply, PutRequest, RequestErro
 use crate::services::coordinator::get::{Found, ReadFor};
 use crate::services::coordinator::regions::RegionWait;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
-use crate::services::coordinator::retry::forgotten;
+use crate::services::coordinator::retry::{forgotten, mark_as_retry};
 use crate::services::coordinator::route::{Origin, Route};
 use crate::services::coordinator::typed::{is_ttl_ignored, removes, with_own_context};
 use crate::services::coordinator::{Coordinator, Request};
@@ -235,7 +235,7 @@ impl Coordinator {
         }
         let object = found.answer.object;
         if object.may_have_crowded_out(put.request_id) {
-            self.mark_as_retry(request, put);
+            mark_as_retry(put);
         }
         let time = ExpiryTime::agreed(self.cluster.expiry_time().now);
         let seen = kind.context(&object, &time);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use starling_core::coordinate::WriteRefused;
 use starling_core::fault::{self, Fault};
 use starling_core::quorum::Level;
+use starling_core::request::MAX_DATE_AHEAD;
 use starling_core::wall::WallTime;
 use starling_proto::data::{Effect, GetRequest, PutRequest, RequestError};
 use starling_proto::strict::REQUEST_FORGOTTEN;
@@ -29,22 +30,28 @@ impl Coordinator {
     ) -> PutRequest {
         let Some(stall_ended) = stall_ended else { return put };
         if put.request_id.date().is_some_and(|date| date < stall_ended) && !fault::is_on(Fault::TrustDelayedAttempt) {
-            self.mark_as_retry(request, &mut put);
+            // A retry has to read a majority, which a write with a lower quorum must not need after every stall.
+            let copies = request.ring.read().replicas_of(put.key.bucket());
+            if self.write_quorum(request, &put).is_ok_and(|quorum| quorum.has_majority_of(copies)) {
+                mark_as_retry(&mut put);
+            }
         }
         put
     }
 
-    /// Conditional writes and updates of typed keys stay unmarked, because they are not retried while their first primary is
-    /// silent. A write whose quorum is below a majority also stays unmarked, because a retry has to read a majority.
-    /// Strict keys have their own memory of requests.
-    pub(super) fn mark_as_retry(&self, request: &Request, put: &mut PutRequest) {
-        let bucket = put.key.bucket().properties();
-        let is_plain = put.condition.is_none() && !bucket.has_entries() && !bucket.uses_paxos();
-        let copies = request.ring.read().replicas_of(put.key.bucket());
-        let has_majority = self.write_quorum(request, put).is_ok_and(|quorum| quorum.has_majority_of(copies));
-        if is_plain && has_majority {
-            put.options.first_attempt = false;
+    /// Refuses the retry of a plain write whose id is dated far ahead. Once the key had dropped its receipt, a late first
+    /// attempt would look like a new write (R38).
+    pub(super) fn check_date_of_retry(&self, put: &PutRequest, now: WallTime) -> Result<(), RequestError> {
+        let is_judged = self.remembered_since(put, now).is_some() && put.key.bucket().properties().has_siblings();
+        if !is_judged || put.request_id.date() <= Some(now.after(MAX_DATE_AHEAD)) {
+            return Ok(());
         }
+        let message = format!(
+            "the request id is dated over {} minutes ahead of the cluster's time, so the write was not repeated: correct \
+             the client's clock, and read the key",
+            MAX_DATE_AHEAD.as_secs() / 60
+        );
+        Err(RequestError::other(REQUEST_FORGOTTEN, Effect::OutcomeUnknown, message))
     }
 
     /// Whether the write could take effect twice if this node's copy lacks an earlier attempt. A plain write with an undated
@@ -74,6 +81,15 @@ impl Coordinator {
             return Ok(());
         }
         self.catch_up(request, put.key.clone(), found).await
+    }
+}
+
+/// Conditional writes and updates of typed keys stay unmarked, because they are not retried while their first primary is
+/// silent. Strict keys have their own memory of requests.
+pub(super) fn mark_as_retry(put: &mut PutRequest) {
+    let bucket = put.key.bucket().properties();
+    if put.condition.is_none() && !bucket.has_entries() && !bucket.uses_paxos() {
+        put.options.first_attempt = false;
     }
 }
 

@@ -15,6 +15,7 @@ mod due;
 mod first_seen;
 mod member;
 mod names;
+mod receipt_log;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -42,6 +43,7 @@ use starling_storage::Store;
 use self::backlog::Backlogs;
 use self::due::{Due, Place, REGULAR_KEYS, Search, collect_due, count};
 use self::names::Cutoffs;
+use self::receipt_log::Attendance;
 use crate::cluster::Cluster;
 use crate::cluster::link::peer_failure;
 use crate::local_store::store_failure;
@@ -157,10 +159,12 @@ impl TombstoneGc {
     /// Leads rounds, and undoes the marks of rounds that a ring change has interrupted.
     pub async fn lead_rounds(self: Arc<Self>) {
         let (mut search, mut backlogs) = (Search::default(), Backlogs::default());
+        let mut attendance = Attendance::default();
         loop {
             self.drain_for_interval(&mut search, &mut backlogs).await;
             // The clock has to be watched even while no round runs.
             self.expired();
+            self.trim_receipt_log(&mut attendance).await;
             let Ok(ring) = self.cluster.serving_ring() else {
                 self.cluster.jobs.report_obstacle(Job::TombstoneGc, None);
                 continue;

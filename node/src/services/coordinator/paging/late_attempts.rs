@@ -17,8 +17,8 @@ use crate::services::coordinator::{Coordinator, Request};
 const PATIENCE: Duration = Duration::from_secs(1);
 
 impl Coordinator {
-    /// Removes late attempts from `differing`, the merged objects whose replicas have disagreed. A key with a doubtful
-    /// sibling is read with repair from all available primaries, and the result is merged into its object. If that read
+    /// Removes late attempts from `differing`, the merged objects whose replicas have disagreed. A key with a possibly
+    /// late sibling is read with repair from all available primaries, and the result is merged into its object. If that read
     /// fails, the object keeps the sibling, which may be an acknowledged write.
     pub(in crate::services::coordinator) async fn drop_late_attempts(
         self: &Arc<Self>,
@@ -28,7 +28,7 @@ impl Coordinator {
     ) {
         let mut limit = None;
         for (key, object) in differing {
-            if !bucket.properties().has_siblings() || object.doubtful_siblings().next().is_none() {
+            if !bucket.properties().has_siblings() || object.possibly_late_siblings().next().is_none() {
                 continue;
             }
             let Ok(key) = ObjectKey::new(bucket.clone(), key.clone()) else { continue };
