@@ -18,7 +18,7 @@ impl Bucket {
     /// after `ttl`; with `None`, the bucket keeps its TTL. Returns whether this call has changed something.
     ///
     /// An ordered bucket and the plain bucket of the same name share their mode, but not their TTL. So the call fails with
-    /// [`ErrorKind::Invalid`] if the other bucket has keys. After a call for the ordered bucket, the plain bucket refuses values
+    /// [`ErrorKind::Invalid`] if the other bucket has keys. Afterwards, the other bucket refuses values
     /// until it gets this call too.
     ///
     /// Call it at each start of an application. Many processes may call it at once. It returns when the reachable nodes use
