@@ -309,6 +309,10 @@ impl ControlService for Control {
         self.node.overwriting.ensure(&self.caller, bucket, ttl, Types::Named).await
     }
 
+    async fn prepare_overwriting(self, bucket: BucketName) -> Result<(), ControlError> {
+        self.node.overwriting.prepare(&self.caller, &bucket).await
+    }
+
     async fn force_plan(self, dead: BTreeSet<NodeName>) -> Result<Plan, ControlError> {
         self.node.forced_removal.plan(&dead).await
     }

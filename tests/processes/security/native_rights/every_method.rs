@@ -184,6 +184,7 @@ impl Right {
             | "unstage"
             | "commit"
             | "change_rules"
+            | "prepare_overwriting"
             | "repair"
             | "verify"
             | "verify_indexes"
