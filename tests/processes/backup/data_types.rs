@@ -96,6 +96,34 @@ async fn an_import_and_a_restore_that_retry_an_unknown_write_add_a_counter_once(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_import_or_restore_writes_no_counter_while_a_primary_may_hide_an_earlier_copy() {
+    let mut cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
+    let starling = Starling::of_node(&cluster, 1);
+    let target = Target::new(&starling, "backups");
+    run(&starling, "counters add views home 5 --w all");
+    run(&starling, "put views home plain");
+    target.create(&[]);
+    let file = starling.file("views.jsonl", &starling.run(&["export", "views", "--type", "counters"]).text());
+    let import = |flags: &[&str]| starling.run(&[&["import", "copy", &file, "--type", "counters"][..], flags].concat());
+    cluster.kill(3);
+    cluster.wait_noticed_dead(3).await;
+    assert_eq!(counts(&target.restore(&["--into", "copy"])), "2 created", "the first copy needs only a majority");
+    assert_eq!(counts(&target.restore(&["--into", "copy"])), "2 unchanged");
+
+    run(&starling, "counters add copy home 2");
+    let refused = import(&["--replace", "--timeout", "1s"]);
+    let printed = refused.text() + &refused.stderr;
+    assert!(refused.code != Some(0) && printed.contains("`--r quorum`"), "{printed}");
+    assert!(target.refusal(&["--into", "copy", "--replace"]).contains("`--trust-majority`"));
+    assert_eq!(run(&starling, "counters get copy home")["value"], 7);
+
+    assert_eq!(import(&["--replace", "--r", "quorum"]).code, Some(0));
+    run(&starling, "counters add copy home 2");
+    assert_eq!(target.restore(&["--into", "copy", "--replace", "--trust-majority"])["changed"], 1);
+    assert_eq!(run(&starling, "counters get copy home")["value"], 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn reports_tell_a_typed_bucket_from_a_plain_bucket_with_the_same_label() {
     let (_cluster, starling, _client) = single_node().await;
     let target = Target::new(&starling, "backups");

@@ -65,6 +65,17 @@ impl Policy {
     }
 }
 
+/// Each run of a restore gives a revived value a later expiry time. So a live value that only expires earlier than its
+/// `revived` sibling comes from an earlier run. Gives such values the later time, so that they compare as the same.
+pub(super) fn align_revived(live: &mut [Sibling], revived: &[Sibling]) {
+    for live in live.iter_mut().filter(|live| live.expires.is_some()) {
+        let is_later_copy = |saved: &&Sibling| has_same_contents(saved, live) && live.expires <= saved.expires;
+        if let Some(saved) = revived.iter().find(is_later_copy) {
+            live.expires = saved.expires;
+        }
+    }
+}
+
 /// The positions of the saved siblings that are not live. None if a live sibling is not saved.
 fn missing(saved: &[Sibling], live: &[Sibling], is_equal: fn(&Sibling, &Sibling) -> bool) -> Option<Vec<usize>> {
     let mut missing: Vec<usize> = (0..saved.len()).collect();
@@ -109,6 +120,22 @@ mod tests {
         assert_eq!([action("ab", "a"), action("ab", "b")], [Action::Nothing, Action::Nothing]);
         assert_eq!([action("ab", ""), action("ab", "c")], [Action::Ambiguous, Action::Ambiguous]);
         assert_eq!([action("aa", ""), action("a", "c")], [Action::Write, Action::Write]);
+    }
+
+    #[test]
+    fn a_value_that_an_earlier_run_has_revived_is_unchanged_but_a_clients_value_is_kept() {
+        let until =
+            |letter, expires: Option<u64>| Sibling { expires: expires.map(WallTime), ..siblings(letter).remove(0) };
+        let revived = [until("a", Some(500_000))];
+        let action = |live| {
+            let mut live = [live];
+            align_revived(&mut live, &revived);
+            PLAIN.action(&revived, &live, false)
+        };
+        assert_eq!(action(until("a", Some(100_000))), Action::Nothing);
+        for live in [until("b", Some(100_000)), until("a", Some(900_000)), until("a", None)] {
+            assert_eq!(action(live), Action::Keep);
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ use starling_core::wall::WallTime;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::Restore;
-use super::compare::{Action, EXPIRY_TOLERANCE, Policy};
+use super::compare::{Action, EXPIRY_TOLERANCE, Policy, align_revived};
 use super::tally::{Counts, Tally};
 use crate::BackupError;
 use crate::data_file::{Record, Sibling};
@@ -33,17 +33,20 @@ pub(super) struct KeyWriter<'a> {
     pub policy: Policy,
     pub is_dry_run: bool,
     pub is_linked: bool,
+    /// A failed restore or import may have left a counter on one primary. A put adds to a counter that its read has missed.
+    pub needs_all_primaries: bool,
     /// Values that have expired since this time get the TTL that they had left then.
     pub revives_from: Option<WallTime>,
     pub clock: ClusterClock,
 }
 
 /// What the attempts for one key have to remember.
-#[derive(Clone)]
 struct KeyState {
     /// This restore may have written some of the key's siblings.
     is_begun: bool,
-    /// The context of the first read of a typed key; none before that read.
+    /// An interrupted run may have revived a value of the key.
+    was_revived: bool,
+    /// The context of the first read of a typed key that allows a put; none before that read.
     first_context: Option<Option<Context>>,
 }
 
@@ -57,14 +60,20 @@ struct Writes {
 impl KeyWriter<'_> {
     /// With `is_begun`, an earlier run may have written only some siblings of these keys.
     pub async fn restore(&self, mut records: Vec<Record>, is_begun: bool) -> Result<Tally, BackupError> {
-        let expired = records.iter_mut().map(|record| self.drop_expired(record)).sum();
-        records.retain(|record| self.policy.replaces || !record.siblings.is_empty());
+        let mut states: Vec<KeyState> = Vec::with_capacity(records.len());
+        let mut expired = 0;
+        records.retain_mut(|record| {
+            let was_revived = self.restore.is_resumed() && self.revives(record);
+            expired += self.drop_expired(record);
+            let is_needed = self.policy.replaces || !record.siblings.is_empty();
+            states.extend(is_needed.then_some(KeyState { is_begun, was_revived, first_context: None }));
+            is_needed
+        });
         if self.is_dry_run && self.restore.is_missing_table(self.bucket.name()) {
             let created = records.iter().filter(|record| !record.siblings.is_empty()).count() as u64;
             return Ok(Tally { counts: Counts { created, ..Counts::default() }, ..Tally::default() });
         }
         let (mut outage, mut first_tally, mut was_refused) = (Outage::default(), None, false);
-        let mut states = vec![KeyState { is_begun, first_context: None }; records.len()];
         let (mut written, mut exceeds_limits) = (HashSet::new(), false);
         let refused = loop {
             let attempt = async {
@@ -113,7 +122,8 @@ impl KeyWriter<'_> {
     }
 
     async fn find_diverged(&self, records: &[Record]) -> Result<Tally, Error> {
-        let (mut tally, mut found) = (Tally::default(), std::pin::pin!(self.read(records)));
+        let mut tally = Tally::default();
+        let mut found = std::pin::pin!(self.read(records, Level::Quorum));
         for record in records {
             let live = found.next().await.expect("each get has an outcome")?;
             // A value near or past its expiry time may rightly be there or be gone.
@@ -127,6 +137,11 @@ impl KeyWriter<'_> {
             }
         }
         Ok(tally)
+    }
+
+    fn revives(&self, record: &Record) -> bool {
+        let has_expired = |sibling: &Sibling| sibling.expires.is_some_and(|expires| expires <= self.clock.now());
+        self.revives_from.is_some() && record.siblings.iter().any(has_expired)
     }
 
     /// Returns how many values it has dropped.
@@ -145,35 +160,54 @@ impl KeyWriter<'_> {
         }
     }
 
-    fn read(&self, records: &[Record]) -> impl Stream<Item = Result<Fetched, ClientError>> {
+    fn read(&self, records: &[Record], r: Level) -> impl Stream<Item = Result<Fetched, ClientError>> {
+        // In a sloppy bucket, a fallback could answer for a primary.
+        let pr = if r == Level::All { Level::All } else { Level::Default };
         self.bucket
             .get_many(records.iter().map(|record| record.key.clone()))
-            .each(|get| get.r(Level::Quorum))
+            .each(move |get| get.r(r).pr(pr))
             .outcomes()
     }
 
     async fn compare(&self, records: &[Record], states: &mut [KeyState]) -> Result<Writes, Error> {
-        let (mut writes, mut found) = (Writes::default(), std::pin::pin!(self.read(records)));
-        for (record, KeyState { is_begun, first_context }) in records.iter().zip(states) {
+        if self.needs_all_primaries {
+            match self.compare_at(Level::All, records, states).await {
+                // A majority can still tell which keys need no put.
+                Err(error) if error.kind().is_temporary() => {}
+                compared => return compared,
+            }
+        }
+        self.compare_at(Level::Quorum, records, states).await
+    }
+
+    async fn compare_at(&self, r: Level, records: &[Record], states: &mut [KeyState]) -> Result<Writes, Error> {
+        let mut writes = Writes::default();
+        let mut found = std::pin::pin!(self.read(records, r));
+        let allows_puts = r == Level::All || !self.needs_all_primaries;
+        for (record, state) in records.iter().zip(states) {
             let live = found.next().await.expect("each get has an outcome")?;
             // A context would make the write of a strict key conditional.
             let mut context = live.context().filter(|_| !self.bucket.name().properties().context_is_condition());
-            if self.bucket.name().properties().has_entries() {
+            if self.bucket.name().properties().has_entries() && (allows_puts || state.first_context.is_some()) {
                 // A retry keeps its context, and so its request id. Otherwise a counter could add up both puts. If tombstone GC
                 // has removed the key meanwhile, the first context is no longer valid.
-                context = context.and(first_context.get_or_insert_with(|| live.context()).clone());
+                context = context.and(state.first_context.get_or_insert_with(|| live.context()).clone());
             }
-            self.plan(record, &live, context, *is_begun, &mut writes);
-            *is_begun |= !live.is_found();
+            self.plan(record, &live, context, state, &mut writes);
+            state.is_begun |= !live.is_found();
         }
         Ok(writes)
     }
 
-    fn plan(&self, record: &Record, found: &Fetched, context: Option<Context>, is_begun: bool, writes: &mut Writes) {
+    fn plan(&self, record: &Record, found: &Fetched, context: Option<Context>, state: &KeyState, writes: &mut Writes) {
         let Writes { puts, deletes, tally } = writes;
         let (counts, puts_before) = (&mut tally.counts, puts.len());
-        let live = siblings_of(found);
-        let action = match self.policy.action(&record.siblings, &live, is_begun) {
+        let mut live = siblings_of(found);
+        if state.was_revived {
+            align_revived(&mut live, &record.siblings);
+        }
+        let may_double = self.needs_all_primaries && state.first_context.is_none();
+        let action = match self.policy.action(&record.siblings, &live, state.is_begun) {
             // A client may have deleted a sibling that the earlier run wrote. The key would ignore a put with the same
             // request id, so all siblings are written again.
             Action::Complete(_) if self.policy.replaces && self.restore.is_resumed() => Action::Write,
@@ -181,6 +215,10 @@ impl KeyWriter<'_> {
         };
         match action {
             Action::Nothing => counts.unchanged += u64::from(!live.is_empty()),
+            Action::Write if may_double => tally.withheld.count(self.bucket.name()),
+            Action::Keep if may_double && self.lacks_parts(&record.siblings, &live) => {
+                tally.withheld.count(self.bucket.name())
+            }
             Action::Keep | Action::Write if self.lacks_parts(&record.siblings, &live) => {
                 counts.changed += 1;
                 puts.extend(self.puts(record, 0, context.as_ref()));

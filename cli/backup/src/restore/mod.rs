@@ -61,6 +61,8 @@ pub struct RestoreOptions {
     pub choice: PointChoice,
     /// Writes strict keys even if other keys of their transactions may stay as they are.
     pub allows_partial: bool,
+    /// Writes counters even if an unreachable primary may hold the counters of an earlier restore or import.
+    pub trusts_majority: bool,
     /// Each name stands for its buckets of all types. None for all buckets of the backup.
     pub buckets: Option<BTreeSet<BucketName>>,
     pub prefix: Bytes,
@@ -98,6 +100,8 @@ pub struct Restore {
     definitions: Vec<Option<Definitions>>,
     /// The restored buckets that are linked, by their names in the cluster. None while that is unknown.
     linked: Option<BTreeSet<BucketName>>,
+    /// The buckets in the cluster that an earlier restore or import has marked.
+    marked_before: BTreeSet<BucketName>,
     /// The restored tables that exist in the cluster, by their names there.
     live_tables: BTreeMap<BucketName, SavedTable>,
     options: RestoreOptions,
@@ -147,6 +151,7 @@ impl Restore {
             plan,
             definitions: Vec::new(),
             linked: None,
+            marked_before: BTreeSet::new(),
             live_tables: BTreeMap::new(),
             options,
             progress,
@@ -164,6 +169,7 @@ impl Restore {
         let of_users = restore.note_on_older_users();
         restore.plan.notes.extend(of_users);
         restore.linked = restore.find_linked(&restore.control().await?).await?;
+        restore.marked_before = restore.marked_buckets().await?;
         Ok(restore)
     }
 
@@ -186,6 +192,11 @@ impl Restore {
     /// The buckets that existed at the restored time, but that no backup had saved.
     pub fn missing(&self) -> &[BucketName] {
         &self.plan.missing
+    }
+
+    /// Whether all buckets are wanted, and the backup could not list them all.
+    pub fn may_lack_buckets(&self) -> bool {
+        self.plan.may_lack_buckets
     }
 
     /// Every write that was acknowledged at the default quorums before this time is restored.

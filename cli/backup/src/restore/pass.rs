@@ -75,11 +75,13 @@ impl<'a> Pass<'a> {
             Some(saved) if self.awaits_saved_mode(slice) => saved.overwrites(),
             Some(_) | None => self.layout.rules(&name).mode == SiblingMode::LastWriteWins,
         };
+        let may_have_copies = name.properties().has_counters() && restore.marked_before.contains(&name);
         KeyWriter {
             bucket: restore.client.bucket_named(name.clone()),
             policy: Policy { replaces, overwrites, bucket_type: name.bucket_type() },
             is_dry_run: !writes,
             is_linked: restore.is_linked(slice.bucket),
+            needs_all_primaries: may_have_copies && !restore.options.trusts_majority,
             revives_from: restore.options.revives_expired.then_some(slice.source.point.closed),
             clock: restore.clock,
             restore,

@@ -59,6 +59,8 @@ pub(super) struct Plan {
     pub notes: Vec<String>,
     /// The buckets that existed, but that no backup could save whole.
     pub missing: Vec<BucketName>,
+    /// Whether all buckets are wanted, and the backup could not list them all.
+    pub may_lack_buckets: bool,
     /// The tables that other workers restore.
     pub elsewhere: Vec<BucketName>,
     pub wholeness: Wholeness,
@@ -232,6 +234,7 @@ async fn plan_of<'a>(
         cluster: scope.cluster,
         complete_through: later_through.into_iter().fold(coverage.complete_through(), WallTime::min),
         notes,
+        may_lack_buckets: wanted.buckets.is_none() && coverage.unlisted().is_some(),
         elsewhere: coverage.elsewhere.keys().cloned().collect(),
         missing: coverage.buckets.iter().filter(|(_, of)| !of.is_whole).map(|(bucket, _)| bucket.clone()).collect(),
     })

@@ -69,6 +69,12 @@ impl Restore {
         Ok(())
     }
 
+    /// The buckets that a restore or an import has marked before its first write.
+    pub(super) async fn marked_buckets(&self) -> Result<BTreeSet<BucketName>, BackupError> {
+        let settings = self.control().await?.settings(CALL_TIMEOUT).await?;
+        Ok(settings.restored_buckets().cloned().collect())
+    }
+
     /// None if the user may not see the links.
     pub(super) async fn find_linked(
         &self,

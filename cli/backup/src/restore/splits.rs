@@ -20,8 +20,8 @@ use crate::{BackupError, CALL_TIMEOUT};
 #[derive(Debug, thiserror::Error)]
 pub enum Split {
     #[error(
-        "it would write {}, and keep {} that the backup lacks or has with other values. Pass `--replace` to restore \
-         all of them",
+        "it would write {}, and keep {} that clients have created or changed since the backup. Pass `--replace` to \
+         reset all strict keys to the backup",
         plural(*written, "strict key"),
         plural(*kept, "strict key")
     )]
@@ -67,10 +67,7 @@ impl Restore {
         };
         let others = if has_run_transactions { in_use.iter().filter(is_other).collect() } else { Vec::new() };
         let left_out = self.left_out(&strict, others).await?;
-        // Each run gives revived values other expiry times, so the keys of the interrupted run would count as newer.
-        let can_compare = !(self.is_resumed() && self.options.revives_expired);
-        let may_keep_keys =
-            !self.options.replaces && can_compare && strict.iter().any(|bucket| in_use.contains(bucket));
+        let may_keep_keys = !self.options.replaces && strict.iter().any(|bucket| in_use.contains(bucket));
         if left_out.is_none() && !may_keep_keys {
             return Ok(());
         }
@@ -114,16 +111,32 @@ impl Restore {
         if self.buckets().iter().all(|(bucket, into)| *bucket == into) {
             return self.unrestored_keys(others).await;
         }
-        // An interrupted run or another worker may have begun the copy.
-        if self.is_resumed() || self.options.partitions.is_some() {
-            return Ok(None);
-        }
+        let mut used = Vec::new();
         for bucket in strict.iter().filter(|bucket| !self.is_missing_table(bucket)) {
             if self.has_keys(bucket).await? {
-                return Ok(self.unrestored_keys(others).await?.map(|_| Split::UsedBucket(bucket.clone())));
+                used.push(bucket);
             }
         }
-        Ok(None)
+        let Some(&first) = used.first() else { return Ok(None) };
+        if self.unrestored_keys(others).await?.is_none() || self.is_unfinished_copy(&used).await? {
+            return Ok(None);
+        }
+        Ok(Some(Split::UsedBucket(first.clone())))
+    }
+
+    /// Whether the keys of these buckets come from an interrupted run or from another worker. Such a run marks a bucket
+    /// before its first write, and writes only what the backup has.
+    async fn is_unfinished_copy(&self, used: &[&BucketName]) -> Result<bool, BackupError> {
+        if !self.is_resumed() && self.options.partitions.is_none() {
+            return Ok(false);
+        }
+        // Another worker may have set its mark after this worker has made its plan.
+        let marked = self.marked_buckets().await?;
+        if !used.iter().all(|bucket| marked.contains(*bucket)) {
+            return Ok(false);
+        }
+        let Counts { changed, deleted, .. } = self.strict_differences().await?;
+        Ok(changed + deleted == 0)
     }
 
     /// The strict keys that the restore does not look at. `others` are the strict buckets that only the cluster has.

@@ -66,6 +66,12 @@ pub enum Unfinished {
     )]
     Doubled(KeyCount),
     #[error(
+        "all else is restored, but not {0}: a primary does not answer, and may hold counters from a failed restore or import, \
+         which would then count twice. Run the same command again when `starling cluster status` shows all nodes as up. If no \
+         restore or import has failed, pass `--trust-majority`"
+    )]
+    Withheld(KeyCount),
+    #[error(
         "all else is restored, but an interrupted restore may have written only a part of {0}, and clients have made changes \
          since: to get the saved value of such a key, restore it with `--bucket BUCKET --prefix KEY --replace`"
     )]
@@ -104,6 +110,8 @@ pub(super) struct Tally {
     pub ambiguous: KeyCount,
     pub diverged: KeyCount,
     pub doubled: KeyCount,
+    /// The counters and maps that were not written, because a primary has not answered.
+    pub withheld: KeyCount,
     pub partial: KeyCount,
     /// The search for keys to delete may have missed some.
     pub may_hide_keys: bool,
@@ -117,6 +125,7 @@ impl Tally {
         let reasons = [
             (&self.ambiguous, "the backup has siblings there, and the bucket is last-write-wins"),
             (&self.doubled, "restores or imports at the same time may have added up the counters"),
+            (&self.withheld, "a primary does not answer, and may hold counters from a failed restore or import"),
             (&self.partial, "an interrupted restore may have written only a part of the value"),
         ];
         let (keys, reason) = reasons.into_iter().find(|(count, _)| count.keys > 0)?;
@@ -129,6 +138,7 @@ impl Tally {
                 Err(Unfinished::ItemsRefused(self.refused_items, Box::new(example)))
             }
             Some(example) => Err(Unfinished::Refused { values: self.refused, example }),
+            None if self.withheld.keys > 0 => Err(Unfinished::Withheld(self.withheld)),
             None if self.ambiguous.keys > 0 => Err(Unfinished::Ambiguous(self.ambiguous)),
             None if self.doubled.keys > 0 => Err(Unfinished::Doubled(self.doubled)),
             None if self.diverged.keys > 0 => Err(Unfinished::Diverged(self.diverged)),
@@ -168,6 +178,7 @@ impl AddAssign for Tally {
         self.ambiguous += other.ambiguous;
         self.diverged += other.diverged;
         self.doubled += other.doubled;
+        self.withheld += other.withheld;
         self.partial += other.partial;
         self.may_hide_keys |= other.may_hide_keys;
         self.written.extend(other.written);

@@ -146,7 +146,7 @@ pub async fn run(args: CreateArgs, global: &Global, out: &Out) -> Result<(), Fai
     };
     tokio::select! {
         ended = work => ended?,
-        () = gives_up => return Err(unfinished_stop("the backup has stopped before its last restore point")),
+        () = gives_up => return Err(unfinished_stop("the backup has stopped without a final restore point")),
     }
     out.note(with_time("stopped; the same command continues after the last restore point"));
     Ok(())
@@ -430,7 +430,7 @@ fn not_whole(reason: &NotWhole) -> Failure {
 
 fn unfinished_stop(reason: &str) -> Failure {
     Failure::new(Kind::Incomplete, format!("{reason}, so a restore may lack the latest writes"))
-        .hint("the same command continues")
+        .hint("run the same command again to save these writes; the earlier restore points are still valid")
 }
 
 fn incomplete(shortfall: String) -> Failure {

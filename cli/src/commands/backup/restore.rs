@@ -60,6 +60,12 @@ pub struct RestoreArgs {
     /// Take the newest point even if it may hold parts of transactions; includes --allow-partial
     #[arg(long)]
     allow_split: bool,
+    /// Succeed although the backup could not list all buckets, and may lack some
+    #[arg(long)]
+    allow_incomplete: bool,
+    /// Write counters and maps while a primary is down, although a failed restore or import may have left them there
+    #[arg(long)]
+    trust_majority: bool,
     /// The cluster whose backup is restored, if the target has backups of several; `backup list` shows the ids
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
@@ -177,6 +183,11 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         ))
         .hint("`starling backup list` shows what the backups lack; `--bucket` restores only the named buckets"));
     }
+    if restore.may_lack_buckets() && !args.allow_incomplete {
+        return Err(Failure::failed("the backup could not list all buckets, so whole buckets may be missing").hint(
+            "all saved buckets are in the report; `--allow-incomplete` accepts that, and `--at` chooses another point",
+        ));
+    }
     if !omitted.is_empty() && !args.dry_run {
         return Err(Failure::failed(format!("all else is restored, but not {}", omitted.join(", ")))
             .hint("the notes have the reasons; a backup by a newer release needs a newer `starling`"));
@@ -207,6 +218,7 @@ async fn plan(
         relative_at: args.relative_time(clock.latest()),
         choice: args.choice(),
         allows_partial: args.allow_partial || args.allow_split,
+        trusts_majority: args.trust_majority,
         buckets: args.job.buckets(),
         prefix: args.prefix.clone(),
         partitions: args.job.partitions.clone(),

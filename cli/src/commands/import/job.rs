@@ -367,7 +367,20 @@ impl Worker {
 
     async fn read(&self, content: &Content) -> Result<Fetched, Failure> {
         let get = || self.bucket.get(content.key.clone()).r(self.r).pr(self.pr).timeout(self.timeout);
-        self.send(get).await.map_err(|error| self.failure(error, Intent::Read))
+        self.send(get).await.map_err(|error| self.explain_read(self.failure(error, Intent::Read)))
+    }
+
+    /// Says why a majority is not enough to write a counter.
+    fn explain_read(&self, mut failure: Failure) -> Failure {
+        let writes_counters =
+            matches!(self.action, Action::Store { .. }) && self.bucket.name().properties().has_counters();
+        if writes_counters && self.r == Level::All && failure.kind.is_transient() {
+            failure.message.push_str(
+                "; an unreachable primary may hold this counter from a failed import or restore, so it could count twice. \
+                 If no import or restore has failed, pass `--r quorum`",
+            );
+        }
+        failure
     }
 
     /// `after` makes a write differ from the first import of the record.

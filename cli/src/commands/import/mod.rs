@@ -99,7 +99,8 @@ An export is restored with all siblings and expiry times. Values that are still 
 out. --key, --value, --ttl and --replace do not apply. An export that may be incomplete needs --allow-incomplete.
 
 An export of counters, sets or maps needs its --type. A key that has another value keeps it, so nothing counts twice. \
---replace gives such a key the exported value. The same holds for --type strict, which also takes JSON and CSV files.
+--replace gives such a key the exported value. The same holds for --type strict, which also takes JSON and CSV files. \
+After an earlier import or restore, counters and maps need all their primaries, unless you pass --r quorum.
 
 --type ordered takes the same files as a plain bucket, and --type ordered-strict the same as a strict bucket, including \
 their exports. The first --key is the group, and the others make the sort key.
@@ -175,7 +176,7 @@ pub struct ImportArgs {
     concurrency: u16,
     #[command(flatten)]
     write: WriteQuorum,
-    /// With --replace and --verify: replicas that have to answer a read
+    /// Replicas that have to answer a read; a plain bucket is read only with --replace and --verify
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
     r: Level,
     /// How many of them have to be primaries [default: the bucket's setting, or all of them]
@@ -212,7 +213,7 @@ impl ImportArgs {
     }
 }
 
-pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+pub async fn run(mut args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     check_read_levels(&args)?;
     if let Some(Ttl::After(ttl)) = args.ttl {
         Lifetime::try_from(ttl).map_err(|error| Failure::usage(error.to_string()))?;
@@ -254,6 +255,16 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     let has_times = format == RecordFormat::Export || bucket.properties().dates_requests();
     let clock = if has_times { clock::read(global, out).await? } else { ClusterClock::local() };
     let writes_copies = format == RecordFormat::Export && bucket.properties().is_linked && !args.verify;
+    let has_default_reads = args.r == Level::Default && args.pr == Level::Default;
+    // A failed import or restore may have left a counter on one primary. A put adds to a counter that its read has missed.
+    if writes_copies
+        && bucket.properties().has_counters()
+        && has_default_reads
+        && regions::is_marked(&bucket, global).await?
+    {
+        args.r = Level::All;
+        args.pr = Level::All;
+    }
     let has_linked_counters =
         writes_copies && regions::prepare(&bucket, args.allow.contains(&Allowance::Unmarked), global).await?;
     let import = Import::begin(&args, files.clone(), check.duplicates, &session, out)?;

@@ -25,6 +25,13 @@ const PATIENCE: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const KEYS_AT_ONCE: usize = 1000;
 
+/// Whether an earlier import or restore has marked the bucket. Call this before [`prepare`].
+pub async fn is_marked(bucket: &BucketName, global: &Global) -> Result<bool, Failure> {
+    let member = MemberConnection::open(global, STATUS_LIMIT).await?;
+    let settings = member.control.settings(MARK_TIMEOUT).await.map_err(|error| member.failure(error, Intent::Read))?;
+    Ok(settings.restored_buckets().any(|marked| marked == bucket))
+}
+
 /// Marks the bucket, so that `region link` does not join it with the originals. If the bucket is linked already, waits for
 /// the originals that are on their way, because the import keeps only the counters that it can read.
 ///

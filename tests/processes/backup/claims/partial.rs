@@ -154,7 +154,10 @@ async fn the_fixture_with_a_bucket_that_is_behind_is_restored() {
     let (_cluster, starling, client) = single_node().await;
     let target = Target { starling: &starling, path: copy_fixture(&starling, "fixture") + "/partial" };
     let generations = target.generations(1, "verify", &[]);
-    let restored = target.restore(&[]);
+    let unlisted = starling.run(&target.restore_args(&[]));
+    assert!(unlisted.code == Some(1) && unlisted.stderr.contains("`--allow-incomplete`"), "{}", unlisted.stderr);
+    assert_eq!(contents(&client, "carts").await.len(), 3, "the saved buckets are restored");
+    let restored = target.restore(&["--allow-incomplete"]);
     let note = format!("orders was last saved at {}", text(&generations[0]["from"]));
     assert!(restored["notes"].to_string().contains(&note), "{restored}");
     assert_eq!(contents(&client, "carts").await, ["alice=figs", "bob=beans", "carol=corn"]);

@@ -141,7 +141,9 @@ impl Site {
         let replace = if replaces { "--replace -y" } else { "" };
         let before = self.read(Key::all()).await;
         // The model judges the newest point. During an outage, a point cannot prove that no transaction has run.
-        let output = self.run(&format!("restore {keys} {time} {replace} --allow-split"), &[target]).await;
+        // During a cut, a point cannot list all buckets.
+        let allowed = "--allow-split --allow-incomplete";
+        let output = self.run(&format!("restore {keys} {time} {replace} {allowed}"), &[target]).await;
         if output.code != Some(0) {
             return Err(output.stderr);
         }

@@ -86,6 +86,43 @@ async fn a_restore_of_some_strict_keys_needs_a_flag_unless_it_makes_a_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_restore_that_revives_values_keeps_no_part_of_a_transaction() {
+    let (_cluster, starling, _) = single_node().await;
+    let target = Target::new(&starling, "backups");
+    run(&starling, "transact --add bank ann 5 --add bank bob 5");
+    run(&starling, "put carts alice apples");
+    target.create(&[]);
+    run(&starling, "delete carts alice");
+    run(&starling, "bucket set carts --max-object-size 1B");
+    assert!(target.refusal(&["--revive-expired"]).contains("has refused 1 of the values"));
+
+    run(&starling, "transact --delete bank ann --add bank bob 5");
+    assert!(target.refusal(&["--revive-expired"]).contains("write 1 strict key, and keep 1 strict key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn workers_make_a_copy_together_but_overwrite_no_bucket_that_clients_use() {
+    let (_cluster, starling, _) = single_node().await;
+    let target = Target::new(&starling, "backups");
+    for key in 0..8 {
+        run(&starling, &format!("transact --add east {key} 5 --add west {key} 7"));
+    }
+    let point = target.create(&[]);
+    let worker = |into, partitions| {
+        ["--replace", "--at", text(&point["closed"]), "--bucket", "east", "--into", into, "--partitions", partitions]
+    };
+    let mut created = 0;
+    for partitions in ["0-31", "32-63"] {
+        assert!(target.refusal(&worker("west", partitions)).contains("west (strict) has keys"));
+        created += target.restore(&worker("copy", partitions))["created"].as_u64().unwrap();
+    }
+    assert_eq!(created, 8);
+
+    run(&starling, "transact --add copy 0 -1 --add west 0 1");
+    assert!(target.refusal(&worker("copy", "0-63")).contains("copy (strict) has keys"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_newer_strict_bucket_stops_a_restore_until_it_is_empty() {
     let (_cluster, starling, _) = single_node().await;
     let target = Target::new(&starling, "backups");
