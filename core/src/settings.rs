@@ -16,6 +16,7 @@
 //! keeps its register forever. Otherwise a merge could bring the old value back.
 
 mod any_setting;
+mod overwriting;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use self::any_setting::{AnySetting, SettingError};
+pub use self::overwriting::Types;
 use crate::codec;
 use crate::coordinate::{MAX_OBJECT_BYTES, ObjectLimits};
 use crate::fault::{self, Fault};
@@ -357,13 +359,6 @@ impl Settings {
     pub fn has_feed(&self, bucket: &BucketName) -> bool {
         let register = self.0.get(bucket).and_then(|registers| registers.get(AnySetting::FEED));
         register.is_some_and(|register| register.text.as_deref() == Some("on"))
-    }
-
-    /// Whether only the ordered bucket of this name has asked for last-write-wins. The plain bucket shares that mode, and
-    /// would lose concurrent writes that its writers expect as siblings. So it takes no values while it has that mode.
-    pub fn forbids_overwriting(&self, bucket: &BucketName) -> bool {
-        let register = self.0.get(bucket).and_then(|registers| registers.get(AnySetting::OVERWRITES_FOR));
-        register.is_some_and(|register| register.text.is_some())
     }
 
     /// The buckets that are backed up, each with the time through which its last backup is complete. A backup needs the feed,

@@ -7,11 +7,11 @@ use std::time::Duration;
 use proptest::prelude::*;
 use starling_core::coordinate::{MAX_OBJECT_BYTES, ObjectLimits};
 use starling_core::ids::DirectoryId;
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, BucketType};
 use starling_core::quorum::{Level, ReplicaCount};
 use starling_core::settings::{
     BucketSettings, Changes, InvalidSetting, MAX_BUCKETS, MAX_REMEMBERED, Register, Registers, Setting, Settings,
-    SettingsChecksum, Version,
+    SettingsChecksum, Types, Version,
 };
 use starling_core::wall::{Lifetime, WallTime};
 
@@ -279,4 +279,27 @@ fn the_time_of_a_continuous_backup_keeps_its_stored_name_and_form() {
     let (mut settings, orders) = (Settings::default(), bucket("orders"));
     settings.apply(&orders, &changes, WallTime(2000), DirectoryId(1)).unwrap();
     assert_eq!(Vec::from_iter(settings.continuous_backup_times()), [(&orders, WallTime(1000))]);
+}
+
+/// Marks are stored. If the last assertion fails, fix the code and not the fixture.
+#[test]
+fn the_latest_mark_of_overwriting_holds_and_is_stored_like_a_cleared_setting() {
+    let plain = bucket("orders");
+    let ordered = bucket("orders").with_type(BucketType::Ordered);
+    let mut settings = Settings::default();
+    for (asking, types, forbidden) in [
+        (&plain, Types::Named, [false, true]),
+        (&ordered, Types::Named, [true, false]),
+        (&plain, Types::Both, [false, false]),
+    ] {
+        settings.mark_overwriting(asking, types, WallTime(1000), DirectoryId(1)).unwrap();
+        assert_eq!([&plain, &ordered].map(|bucket| settings.forbids_overwriting(bucket)), forbidden);
+    }
+    let mut stored = Vec::new();
+    for (bucket, registers) in settings.buckets() {
+        for (name, Register { version, text }) in registers {
+            stored.push(format!("{bucket} {name} {} {} {text:?}", version.at.0, version.by.0));
+        }
+    }
+    assert_eq!(stored, Vec::from_iter(include_str!("overwriting-marks.txt").lines()));
 }

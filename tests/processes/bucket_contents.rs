@@ -49,7 +49,7 @@ async fn the_overview_has_every_type_with_its_indexes_settings_and_backup() {
 async fn a_drop_removes_one_type_completely_and_can_be_repeated() {
     let (cluster, cli) = Cli::with_nodes(1).await;
     let (client, keys) = (cluster.patient_client().await, short_or_soak(2_000_u64, 200_000));
-    cli.json(0, "bucket overwrite orders --ttl 1h");
+    cli.json(0, "bucket overwrite orders --ttl 1h --both-types");
     let orders = client.bucket("orders").unwrap();
     orders
         .put_many((0..keys).map(|n| (n.to_string(), r#"{"n":1}"#)))

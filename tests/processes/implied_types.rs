@@ -1,7 +1,7 @@
 //! Buckets of different types can have the same name. No command or call changes the bucket that was not meant.
 
 use starling_client::ErrorKind;
-use starling_tests::texts;
+use starling_tests::{Cluster, previous_release, texts};
 
 use crate::typed_commands::Cli;
 
@@ -95,4 +95,37 @@ async fn a_plain_bucket_beside_an_overwriting_ordered_bucket_takes_values_only_a
     client.ordered("logs").unwrap().ensure_overwriting(None).await.unwrap();
     cluster.http(1).put("/buckets/logs/props", r#"{"props":{"last_write_wins":true}}"#).await.expect(204);
     cluster.http(2).put("/buckets/logs/keys/ann", "figs").await.expect(204);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ordered_bucket_beside_an_overwriting_plain_bucket_takes_values_only_after_it_has_accepted_the_mode() {
+    let (cluster, cli) = Cli::with_nodes(1).await;
+    let client = cluster.patient_client().await;
+    cli.text(0, "bucket set staged --siblings last-write-wins");
+    cli.text(0, "cluster commit -y --wait");
+    cluster.http(1).put("/buckets/props/props", r#"{"props":{"last_write_wins":true}}"#).await.expect(204);
+    cli.json(0, "bucket overwrite command");
+    for name in ["staged", "command", "props"] {
+        assert!(!client.bucket(name).unwrap().ensure_overwriting(None).await.unwrap());
+        let put = format!("put {name} ann/1 figs --type ordered");
+        cli.refuses(1, &put, &format!("bucket overwrite {name} --type ordered"));
+        assert!(client.ordered(name).unwrap().ensure_overwriting(None).await.unwrap());
+        cli.json(0, &put);
+        client.bucket(name).unwrap().put("ann", "figs").await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn during_an_upgrade_a_bucket_can_accept_the_mode_of_its_namesake_through_a_node_of_0_1_5() {
+    let Some(previous_release) = previous_release() else { return };
+    let mut cluster = Cluster::start_build(3, previous_release).await;
+    cluster.stop(1);
+    cluster.set_flags(&["--allow-downgrade", "on"]);
+    cluster.restart(1).await;
+    let ensure = async |node, query: &str| {
+        cluster.http(node).put(&format!("/v1/buckets/orders/overwriting{query}"), "").await.expect(204);
+    };
+    ensure(1, "?type=ordered").await;
+    ensure(2, "").await;
+    cluster.http(1).put("/buckets/orders/keys/ann", "figs").await.expect(204);
 }

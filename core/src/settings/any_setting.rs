@@ -3,7 +3,6 @@
 use std::str::FromStr;
 
 use super::{InvalidSetting, Setting};
-use crate::name::BucketType;
 
 /// Any setting of a bucket.
 ///
@@ -24,10 +23,6 @@ pub enum AnySetting {
     Restored,
     /// Like [`AnySetting::LastBackup`], but only continuous backups set it, and only for tables.
     LastContinuousBackup,
-    /// Marks a plain bucket that is last-write-wins only because its namesake was made overwriting. The value is the type
-    /// of that namesake. Nodes set it, and reports do not list it.
-    /// See [`Settings::forbids_overwriting`](super::Settings::forbids_overwriting).
-    OverwritesFor,
 }
 
 /// Why a change of [`AnySetting`] was rejected.
@@ -44,8 +39,6 @@ pub enum SettingError {
     Restored(String),
     #[error("last_continuous_backup={0} is not a number of milliseconds")]
     LastContinuousBackup(String),
-    #[error("overwrites_for={0} is not a bucket type")]
-    OverwritesFor(String),
 }
 
 impl AnySetting {
@@ -57,8 +50,8 @@ impl AnySetting {
     pub const RESTORED: &str = "restored";
     /// The name of [`AnySetting::LastContinuousBackup`].
     pub const LAST_CONTINUOUS_BACKUP: &str = "last_continuous_backup";
-    /// The name of [`AnySetting::OverwritesFor`].
-    pub const OVERWRITES_FOR: &str = "overwrites_for";
+    /// How the names of the marks of [`Settings::mark_overwriting`](super::Settings::mark_overwriting) begin.
+    pub(super) const OVERWRITES_FOR: &str = "overwrites_for/";
     /// The settings in which backups record their times.
     pub const BACKUP_TIMES: [&str; 2] = [AnySetting::LAST_BACKUP, AnySetting::LAST_CONTINUOUS_BACKUP];
 
@@ -69,7 +62,7 @@ impl AnySetting {
 
     /// Whether the setting records a past event. It outlasts a drop of its bucket, and takes no room among the settings.
     pub fn is_mark(name: &str) -> bool {
-        name == AnySetting::RESTORED || name == AnySetting::OVERWRITES_FOR
+        name == AnySetting::RESTORED || name.starts_with(AnySetting::OVERWRITES_FOR)
     }
 
     /// # Errors
@@ -87,8 +80,6 @@ impl AnySetting {
             AnySetting::LastBackup => Err(SettingError::LastBackup(text.to_owned())),
             AnySetting::LastContinuousBackup => Err(SettingError::LastContinuousBackup(text.to_owned())),
             AnySetting::Restored => Err(SettingError::Restored(text.to_owned())),
-            AnySetting::OverwritesFor if text.parse::<BucketType>().is_ok() => Ok(()),
-            AnySetting::OverwritesFor => Err(SettingError::OverwritesFor(text.to_owned())),
         }
     }
 }
@@ -102,7 +93,6 @@ impl FromStr for AnySetting {
             AnySetting::LAST_BACKUP => AnySetting::LastBackup,
             AnySetting::LAST_CONTINUOUS_BACKUP => AnySetting::LastContinuousBackup,
             AnySetting::RESTORED => AnySetting::Restored,
-            AnySetting::OVERWRITES_FOR => AnySetting::OverwritesFor,
             _ => AnySetting::Basic(name.parse()?),
         })
     }

@@ -5,8 +5,8 @@
 //! So an ordered bucket has its own TTL, and shares its mode with the plain bucket of the same name.
 //!
 //! The bucket that the caller has not named must not lose its siblings. So the change is refused if that bucket has keys,
-//! unless the caller means [both types](Types::Both). If the caller has named the ordered bucket, the plain bucket also gets a
-//! mark, and refuses values until somebody asks for last-write-wins there too.
+//! unless the caller means [both types](Types::Both). An empty bucket refuses values after the change, until
+//! somebody asks for last-write-wins there too.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -16,13 +16,15 @@ use futures::FutureExt as _;
 use starling_core::access::Need;
 use starling_core::kind::SiblingMode;
 use starling_core::layout::{BucketRules, Layout};
-use starling_core::name::{BucketName, BucketType};
+use starling_core::name::BucketName;
 use starling_core::ring::{Phase, Ring};
-use starling_core::settings::{AnySetting, Setting};
+use starling_core::settings::Setting;
+pub use starling_core::settings::Types;
 use starling_core::wall::Lifetime;
 use starling_proto::control::{ControlError, OVERWRITE_TIMEOUT, OverwriteError, SettingsChange};
 use starling_proto::data::KeysRequest;
 use starling_proto::trace::Trace;
+use starling_storage::SetError;
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::cluster::Cluster;
@@ -35,13 +37,6 @@ use crate::support::security::{Caller, Security};
 
 const TIMED_OUT: &str = "the sibling mode is part of the layout, and a change of the layout has not ended: start the members \
                          that are down, or wait for what `starling cluster transfers` shows, and then try again";
-
-/// Which of the buckets that share the sibling mode the caller wants to overwrite.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Types {
-    Named,
-    Both,
-}
 
 pub struct Overwriting {
     cluster: Arc<Cluster>,
@@ -86,11 +81,63 @@ impl Overwriting {
         ensured.await.map_err(|_elapsed| unavailable(TIMED_OUT))?
     }
 
-    /// Refuses a change to last-write-wins if another bucket with keys would get that mode too.
+    /// Call this before a change to last-write-wins is staged. If the bucket has that mode already, it accepts the mode.
     ///
     /// # Errors
-    /// [`OverwriteError::Invalid`] names the options. [`OverwriteError::Unavailable`] if the keys cannot be listed.
-    pub async fn check_namesakes(&self, bucket: &BucketName) -> Result<(), OverwriteError> {
+    /// The errors of [`Overwriting::protect_namesakes`].
+    pub async fn prepare(&self, caller: &Caller, bucket: &BucketName) -> Result<(), ControlError> {
+        check_may_have_rules(bucket)?;
+        let prepare = async {
+            self.protect_namesakes(bucket).await?;
+            self.accept_mode(caller, bucket).await
+        };
+        let prepared = tokio::time::timeout(OVERWRITE_TIMEOUT, prepare.boxed()).await;
+        match prepared.unwrap_or_else(|_elapsed| Err(unavailable("the namesake of the bucket was not checked in time")))
+        {
+            Ok(_has_changed) => Ok(()),
+            Err(OverwriteError::Unavailable(reason)) => Err(ControlError::Incomplete(reason)),
+            Err(error @ (OverwriteError::Invalid(_) | OverwriteError::Denied(_))) => {
+                Err(ControlError::Invalid(error.to_string()))
+            }
+        }
+    }
+
+    /// Call this before the vote on a change to last-write-wins. The members then know the mark before they use the mode. A
+    /// member of release 5 could not record that the namesake accepts the mode, so there is no mark until all are upgraded.
+    ///
+    /// # Errors
+    /// [`OverwriteError::Invalid`] if the namesake has keys. [`OverwriteError::Unavailable`] if its keys cannot be listed.
+    pub async fn protect_namesakes(&self, bucket: &BucketName) -> Result<(), OverwriteError> {
+        let is_due = || self.ring().map(|ring| !overwrites(ring.newest(), bucket));
+        if is_due()? {
+            self.check_namesakes(bucket).await?;
+        }
+        if is_due()? && self.cluster.has_primary_quorums() {
+            mark(Arc::clone(&self.cluster), bucket.clone(), Types::Named).await?;
+            self.config.sync_members(&bucket.rules_owner()).await?;
+        }
+        Ok(())
+    }
+
+    /// Lets a bucket take values with the mode that its namesake has chosen. Returns whether the bucket refused values.
+    ///
+    /// # Errors
+    /// [`OverwriteError::Denied`] if the caller has none of the permissions `write`, `settings` and `operate`.
+    pub async fn accept_mode(&self, caller: &Caller, bucket: &BucketName) -> Result<bool, OverwriteError> {
+        if !self.cluster.store.settings().forbids_overwriting(bucket) {
+            return Ok(false);
+        }
+        let needs = [Need::Write(bucket.clone()), Need::Settings(bucket.clone())];
+        if !needs.iter().any(|need| self.security.rights(caller).allows(need)) {
+            self.authorize(caller, &Need::Operate)?;
+        }
+        let act = format!("accept last-write-wins for `{}`", bucket.label());
+        self.audited(caller, act, mark(Arc::clone(&self.cluster), bucket.clone(), Types::Both)).await?;
+        self.config.sync_members(&bucket.rules_owner()).await?;
+        Ok(true)
+    }
+
+    async fn check_namesakes(&self, bucket: &BucketName) -> Result<(), OverwriteError> {
         for other in bucket.sharing_rules().into_iter().filter(|other| other != bucket) {
             if self.has_keys(&other).await? {
                 let (name, of_type) = (other.as_str(), other.bucket_type());
@@ -104,25 +151,6 @@ impl Overwriting {
         Ok(())
     }
 
-    /// Lets a plain bucket take values with last-write-wins. Returns whether the bucket had the mark.
-    ///
-    /// # Errors
-    /// [`OverwriteError::Denied`] if the caller has none of the permissions `write`, `settings` and `operate`.
-    pub async fn accept_mode(&self, caller: &Caller, bucket: &BucketName) -> Result<bool, OverwriteError> {
-        if !self.cluster.store.settings().forbids_overwriting(bucket) {
-            return Ok(false);
-        }
-        let needs = [Need::Write(bucket.clone()), Need::Settings(bucket.clone())];
-        if !needs.iter().any(|need| self.security.rights(caller).allows(need)) {
-            self.authorize(caller, &Need::Operate)?;
-        }
-        let (settings, unmark) = (Arc::clone(&self.settings), mark(bucket.clone(), None));
-        let act = format!("accept last-write-wins for `{bucket}`");
-        self.audited(caller, act, async move { settings.set(unmark).await.map(|_| true) }).await?;
-        self.config.sync_members(bucket).await?;
-        Ok(true)
-    }
-
     async fn change_and_spread(
         self: &Arc<Self>,
         caller: &Caller,
@@ -134,16 +162,21 @@ impl Overwriting {
         let before = known()?;
         // Another node may have made the change a moment ago. The caller then needs no permission for it.
         self.config.sync_members(bucket).await?;
+        let owner = bucket.rules_owner();
+        if *owner != *bucket {
+            self.config.sync_members(&owner).await?;
+        }
         let mut has_changed = self.change(caller, bucket, ttl, types).await?;
         // The end of the layout's change would need every member, but reads and writes use the new mode before that.
         self.config.wait_for(|ring| overwrites(ring.read(), bucket)).await;
         if known()? != before {
             self.config.sync_members(bucket).await?;
         }
-        // This comes last, because a concurrent call for the ordered bucket may have set the mark meanwhile.
-        let owner = bucket.rules_owner().into_owned();
-        if types == Types::Both || owner == *bucket {
-            has_changed |= self.accept_mode(caller, &owner).await?;
+        // This comes last, because a concurrent call for the namesake may have set its mark meanwhile.
+        for meant in bucket.sharing_rules() {
+            if types == Types::Both || meant == *bucket {
+                has_changed |= self.accept_mode(caller, &meant).await?;
+            }
         }
         Ok(has_changed)
     }
@@ -175,20 +208,6 @@ impl Overwriting {
             has_changed |= self.audited(caller, act, Arc::clone(self).set_ttl(bucket.clone(), ttl)).await?;
         }
         Ok(has_changed)
-    }
-
-    /// The members learn the mark before the vote, so that no member overwrites a value of the plain bucket in between.
-    async fn protect_namesakes(&self, bucket: &BucketName) -> Result<(), OverwriteError> {
-        let is_due = || self.ring().map(|ring| !overwrites(ring.newest(), bucket));
-        if is_due()? {
-            self.check_namesakes(bucket).await?;
-        }
-        let owner = bucket.rules_owner().into_owned();
-        if owner != *bucket && is_due()? {
-            self.settings.set(mark(owner.clone(), Some(bucket.bucket_type()))).await?;
-            self.config.sync_members(&owner).await?;
-        }
-        Ok(())
     }
 
     /// A listing needs a majority in each partition, but a change of the mode needs only a majority of the members. So if
@@ -279,9 +298,13 @@ fn overwrites(layout: &Layout, bucket: &BucketName) -> bool {
     layout.rules(bucket).mode == SiblingMode::LastWriteWins
 }
 
-fn mark(plain: BucketName, asking: Option<BucketType>) -> SettingsChange {
-    let text = asking.map(|bucket_type| bucket_type.to_string());
-    SettingsChange { bucket: plain, changes: [(AnySetting::OVERWRITES_FOR.to_owned(), text)].into() }
+async fn mark(cluster: Arc<Cluster>, bucket: BucketName, types: Types) -> Result<bool, ControlError> {
+    let now = cluster.store.wall();
+    match cluster.store.change(move |store| store.mark_overwriting(&bucket, types, now)).await {
+        Ok(_settings) => Ok(true),
+        Err(SetError::Invalid(error)) => Err(ControlError::Invalid(error.to_string())),
+        Err(SetError::Store(error)) => Err(ControlError::Internal(error.to_string())),
+    }
 }
 
 fn unavailable(reason: impl Display) -> OverwriteError {

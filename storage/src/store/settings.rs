@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use starling_core::name::BucketName;
-use starling_core::settings::{Changes, SettingError, Settings, SettingsChecksum};
+use starling_core::settings::{Changes, SettingError, Settings, SettingsChecksum, Types};
 use starling_core::wall::WallTime;
 
 use super::Store;
@@ -48,6 +48,20 @@ impl Store {
     /// [`SetError`]; nothing has changed, unless the store has failed.
     pub fn set(&self, bucket: &BucketName, changes: &Changes, now: WallTime) -> Result<Arc<Settings>, SetError> {
         self.update(|settings| Ok(settings.apply(bucket, changes, now, self.identity().directory)?))
+    }
+
+    /// See [`Settings::mark_overwriting`]. Blocks on the disk.
+    ///
+    /// # Errors
+    /// As [`Store::set`].
+    pub fn mark_overwriting(
+        &self,
+        bucket: &BucketName,
+        types: Types,
+        now: WallTime,
+    ) -> Result<Arc<Settings>, SetError> {
+        let by = self.identity().directory;
+        self.update(|settings| Ok(settings.mark_overwriting(bucket, types, now, by).map_err(SettingError::from)?))
     }
 
     /// Merges the settings that a peer knows. Blocks on the disk.

@@ -13,7 +13,7 @@ use starling_admin::bucket_overview::Overview;
 use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::units::millis;
-use starling_client::ControlClient;
+use starling_client::{ControlClient, ErrorKind};
 use starling_core::access::{Need, Rights};
 use starling_core::bucket_type::{RulesSource, TypeProperties};
 use starling_core::change::Change;
@@ -24,7 +24,7 @@ use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::settings::{AnySetting, Changes, Registers, Setting, Settings};
 use starling_core::wall::Lifetime;
 use starling_proto::access::WhoamiReply;
-use starling_proto::control::{SIZES_TIMEOUT, SYNC_TIMEOUT, SettingsChange, call};
+use starling_proto::control::{OVERWRITE_TIMEOUT, SIZES_TIMEOUT, SYNC_TIMEOUT, SettingsChange, call};
 
 use crate::args::{BucketArg, Global, parse_duration, type_parser_where};
 use crate::commands::cluster::{parse_replicas, run_stage};
@@ -63,7 +63,7 @@ Each put then replaces the value of its key. Of concurrent writes, and of siblin
 is kept. The command needs no commit, and can be repeated. `starling bucket set --siblings keep` stages the way back.
 
 The plain and the ordered bucket of a name share their rules. So without --both-types, the command fails if the other bucket \
-has keys. After `--type ordered`, the plain bucket refuses values until it is made overwriting too. Only the bucket of --type \
+has keys. Afterwards, the other bucket refuses values until it is made overwriting too. Only the bucket of --type \
 gets the TTL.";
 
 /// `bucket set` has no `--timeout`, so this limits its look at the buckets of other types.
@@ -268,7 +268,7 @@ async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Glo
     if changes.is_empty() {
         let member = MemberConnection::open(global, STATUS_LIMIT).await?;
         if rules.siblings == Some(Siblings::LastWriteWins) {
-            prepare_overwriting(&bucket, &member, global, out).await?;
+            prepare_overwriting(&bucket, &member).await?;
         }
         let rules = rules.applied_to(member.layout.rules(&bucket));
         run_stage(vec![Change::Bucket { bucket, rules }], global, out).await?;
@@ -286,31 +286,14 @@ async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Glo
     Ok(())
 }
 
-/// Does for a staged change of the sibling mode what the node does for `bucket overwrite`.
-async fn prepare_overwriting(
-    plain: &BucketName,
-    member: &MemberConnection,
-    global: &Global,
-    out: &Out,
-) -> Result<(), Failure> {
-    let client = Session::open(global, CHECK_TIMEOUT).await?.client();
-    let is_change = member.layout.rules(plain).mode != SiblingMode::LastWriteWins;
-    for other in plain.sharing_rules().iter().filter(|other| is_change && *other != plain) {
-        let finding = match other_types::has_keys(&client, other).await {
-            Some(false) => continue,
-            Some(true) => "has keys",
-            None => "cannot be listed",
-        };
-        let message = format!("nothing was staged: {} {finding}, and would become last-write-wins too", other.label());
-        return Err(Failure::failed(message).hint(format!(
-            "use `starling bucket overwrite {plain}`, with the --type that you mean or with --both-types"
-        )));
+/// Protects the ordered bucket of that name, as `bucket overwrite` does. A node of release 5 does not know the call.
+async fn prepare_overwriting(plain: &BucketName, member: &MemberConnection) -> Result<(), Failure> {
+    match member.control.try_ask(call::prepare_overwriting(plain.clone()), OVERWRITE_TIMEOUT + STATUS_LIMIT).await {
+        Err(error) if error.kind() != ErrorKind::Unsupported => {
+            Err(Failure::from_error(error, Intent::Read, &member.names))
+        }
+        Ok(()) | Err(_) => Ok(()),
     }
-    let settings = member.control.settings(STATUS_LIMIT).await.map_err(|error| member.failure(error, Intent::Read))?;
-    if settings.forbids_overwriting(plain) {
-        set(global, plain, Default::default(), [(AnySetting::OVERWRITES_FOR.to_owned(), None)].into(), out).await?;
-    }
-    Ok(())
 }
 
 async fn overwrite(args: OverwriteArgs, global: &Global, out: &Out) -> Result<(), Failure> {
@@ -319,7 +302,9 @@ async fn overwrite(args: OverwriteArgs, global: &Global, out: &Out) -> Result<()
     let mut changed = false;
     if args.both_types {
         changed |= commit_overwriting(&args.bucket, global, session.time_left()).await?;
-        changed |= session.bucket(&args.bucket).ensure_overwriting(None).await.map_err(failure)?;
+        for bucket in args.bucket.sharing_rules() {
+            changed |= session.bucket(&bucket).ensure_overwriting(None).await.map_err(failure)?;
+        }
     }
     let named = session.bucket(&args.bucket.clone().with_type(args.bucket_type));
     changed |= named.ensure_overwriting(args.ttl).await.map_err(failure)?;

@@ -148,9 +148,8 @@ async fn commit(
     if !settles(api, LayoutVersion(0)).await {
         return Err(busy());
     }
-    let newest = api.node.cluster.serving_ring().map_err(|not| api.error(not.into()))?.newest().rules(&bucket);
-    if rules.mode == SiblingMode::LastWriteWins && newest.mode != rules.mode {
-        api.node.overwriting.check_namesakes(&bucket).await.map_err(overwrite_error)?;
+    if rules.mode == SiblingMode::LastWriteWins {
+        api.node.overwriting.protect_namesakes(&bucket).await.map_err(overwrite_error)?;
     }
     let act = format!("change the replicas or the sibling mode of `{bucket}`");
     let config = Arc::clone(&api.node.bucket_config);
