@@ -9,6 +9,7 @@ use std::time::Instant;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use starling_core::dot_generator::{DotGenerator, TrustedCounters};
 use starling_core::ids::{DirectoryId, NodeId, Run};
+use starling_core::index::IndexId;
 use starling_core::layout::LayoutVersion;
 use starling_core::rebuild::Rebuild;
 use starling_core::replica::DiskRoom;
@@ -84,6 +85,8 @@ pub(crate) struct Shared {
     pub rounds_over: watch::Sender<()>,
     pub settings: ArcSwap<CurrentSettings>,
     pub indexes: IndexState,
+    /// See [`Store::lacks_markers`](crate::Store::lacks_markers).
+    pub unmarked_indexes: Mutex<BTreeSet<IndexId>>,
     pub change_log: ChangeLog,
     pub peer_runs: Mutex<PeerRuns>,
     /// Held while a peer's run is judged and made durable. It is a separate lock, so that handshakes do not wait for

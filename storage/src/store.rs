@@ -95,7 +95,7 @@ pub use open::OpenError;
 pub use pages::Page;
 pub use reads::ListedKey;
 pub(crate) use rebuild::rebuild_after;
-pub use renewal::PruneStep;
+pub use renewal::{LeftOutStep, PruneStep};
 pub(crate) use request_memory::Requests;
 pub use requests::Merge;
 pub use ring_change::Pulled;

@@ -12,12 +12,17 @@ use crate::object::Value;
 const OTHER_COMPRESSIONS: [&str; 9] = ["br", "bzip2", "compress", "dcb", "dcz", "lz4", "snappy", "xz", "zstd"];
 
 /// None if the value is not UTF-8, or does not decompress to a JSON object. A value that is text already counts as it is,
-/// because some writers give a charset as the encoding.
+/// because some writers give a charset as the encoding. Adds the stored and the decompressed size to `read_bytes`.
 ///
 /// # Errors
 /// The value has another compression than gzip or deflate, or more than `max_bytes` after decompression.
-pub(super) fn text_of(value: &Value, max_bytes: usize) -> Result<Option<Cow<'_, str>>, Unreadable> {
+pub(super) fn text_of<'a>(
+    value: &'a Value,
+    max_bytes: usize,
+    read_bytes: &mut usize,
+) -> Result<Option<Cow<'a, str>>, Unreadable> {
     let Some(bytes) = value.bytes().map(|bytes| &bytes[..]) else { return Ok(None) };
+    *read_bytes += bytes.len();
     if let Ok(text) = str::from_utf8(bytes) {
         return Ok(Some(text.into()));
     }
@@ -28,6 +33,7 @@ pub(super) fn text_of(value: &Value, max_bytes: usize) -> Result<Option<Cow<'_, 
         other if OTHER_COMPRESSIONS.contains(&other) || other.contains(',') => return Err(Unreadable),
         _ => None,
     };
+    *read_bytes += plain.as_ref().map_or(0, Vec::len);
     match plain.filter(|plain| may_be_object(plain)) {
         Some(plain) if plain.len() > max_bytes => Err(Unreadable),
         plain => Ok(plain.and_then(|plain| String::from_utf8(plain).ok()).map(Cow::Owned)),

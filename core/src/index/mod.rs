@@ -14,7 +14,7 @@
 //!    plain key is rejected, it is also read from the nodes that have sent its entry (R55).
 //!
 //! A value whose terms exceed the limits has only a marker, and each step checks the marked keys too
-//! ([`UnindexedEntries`]). A query in another form than the indexed terms is refused ([`TermDoubt`]).
+//! ([`UnindexedEntries`]). A query is refused if its types or formats differ from the indexed terms ([`Mismatch`]).
 //!
 //! `docs/internals/indexes.md` gives the reasons.
 
@@ -23,10 +23,10 @@ mod catalog;
 mod combinations;
 mod compression;
 mod cursor;
-mod doubt;
 mod entries;
 mod field;
 mod lenient;
+mod mismatch;
 mod number;
 mod query;
 mod scalar;
@@ -41,15 +41,16 @@ pub use self::catalog::{
     MAX_NAME_BYTES,
 };
 pub use self::cursor::CursorCodec;
-pub use self::doubt::{Probe, TermDoubt, TermMistake};
 pub use self::entries::{EntryChanges, EntryPage, Release, terms_of_older_copy};
 pub use self::field::{Field, MAX_FIELD_BYTES};
+pub use self::mismatch::{Mismatch, MismatchCheck, Probe};
 pub use self::number::Number;
 pub use self::query::{InvalidQuery, TermRange};
 pub use self::scalar::{InvalidScalar, Scalar};
-pub use self::source::{MAX_ENTRY_BYTES, MAX_FIELDS, MAX_TERMS, Source, TERMS_VERSION};
+pub use self::source::{MAX_ENTRY_BYTES, MAX_FIELDS, MAX_TERMS, Source, TERMS_VERSION, is_quick_to_parse};
 pub use self::term::{MAX_TERM_BYTES, Term};
-pub use self::unindexed::{MAX_UNINDEXED, Unchecked, UnindexedEntries, Unreadable};
+use self::unindexed::Unreadable;
+pub use self::unindexed::{MAX_UNINDEXED, MAX_UNINDEXED_BYTES, Unchecked, UnindexedEntries};
 use crate::name::BucketType;
 
 /// Why an index cannot be created.

@@ -36,6 +36,8 @@ struct Limits {
 /// A storage writer has other writes waiting, so it reads less than a query.
 const OF_WRITES: Limits = Limits { bytes: 1 << 20, scalars: MAX_TERMS };
 const OF_QUERIES: Limits = Limits { bytes: 16 << 20, scalars: 100_000 };
+/// Parsing this many bytes takes about as long as handing them to another thread.
+const QUICK_BYTES: usize = 16 << 10;
 const UNINDEXED: [Term; 2] = [Term::LEFT_OUT, Term::UNINDEXED];
 
 /// Where the terms of an index come from.
@@ -101,7 +103,7 @@ impl Source {
     pub fn terms_of_value(&self, key: &ObjectKey, value: &Value) -> Vec<Term> {
         let Some(bytes) = value.bytes() else { return Vec::new() };
         let terms = match self {
-            Source::Fields(fields) => match read_fields(fields, key, value, OF_WRITES) {
+            Source::Fields(fields) => match read_fields(fields, key, value, OF_WRITES, &mut 0) {
                 Ok(Some(all)) => all.terms(MAX_TERMS),
                 Ok(None) => Some(vec![Term::LEFT_OUT]),
                 Err(Unreadable) => None,
@@ -112,17 +114,22 @@ impl Source {
         terms.filter(|terms| entry_bytes(key, terms) <= MAX_ENTRY_BYTES).unwrap_or_else(|| UNINDEXED.to_vec())
     }
 
-    /// The terms of a value that may be unindexed. An item of a table never is.
-    pub(super) fn all_terms(&self, key: &ObjectKey, value: &Value) -> Result<Vec<Combinations>, Unreadable> {
+    /// The terms of a value that may be unindexed. An item of a table never is. Adds the bytes that it parses to `read_bytes`.
+    pub(super) fn all_terms(
+        &self,
+        key: &ObjectKey,
+        value: &Value,
+        read_bytes: &mut usize,
+    ) -> Result<Vec<Combinations>, Unreadable> {
         Ok(match self {
-            Source::Fields(fields) => Vec::from_iter(read_fields(fields, key, value, OF_QUERIES)?),
+            Source::Fields(fields) => Vec::from_iter(read_fields(fields, key, value, OF_QUERIES, read_bytes)?),
             Source::Riak => riak_tuples(value).iter().flatten().map(|tuple| Combinations::of_tuple(tuple)).collect(),
             Source::Attributes(_) => Vec::new(),
         })
     }
 
     fn find(&self, key: &ObjectKey, value: &Value, term: &Term) -> Option<Term> {
-        self.all_terms(key, value).ok()?.iter().find_map(|terms| terms.find(term))
+        self.all_terms(key, value, &mut 0).ok()?.iter().find_map(|terms| terms.find(term))
     }
 
     /// Estimates the bytes that the value's entries add to a batch. JSON without arrays has one entry, so it is not
@@ -174,14 +181,22 @@ impl fmt::Display for Source {
     }
 }
 
+/// Whether the terms of these siblings can be computed without holding up other requests.
+pub fn is_quick_to_parse(siblings: &[&Sibling]) -> bool {
+    let values = || siblings.iter().map(|sibling| &sibling.value);
+    let bytes: usize = values().filter_map(Value::bytes).map(|bytes| bytes.len()).sum();
+    bytes <= QUICK_BYTES && values().all(|value| compression::encoding_of(value).is_none())
+}
+
 /// None if the value is not JSON, or lacks a field.
 fn read_fields(
     fields: &[Field],
     key: &ObjectKey,
     value: &Value,
     limits: Limits,
+    read_bytes: &mut usize,
 ) -> Result<Option<Combinations>, Unreadable> {
-    let Some(json) = compression::text_of(value, limits.bytes)? else { return Ok(None) };
+    let Some(json) = compression::text_of(value, limits.bytes, read_bytes)? else { return Ok(None) };
     let read = |json: &str| -> Option<Vec<_>> {
         fields.iter().map(|field| scalars_of(field, key, json, limits.scalars)).collect()
     };

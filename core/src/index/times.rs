@@ -1,10 +1,10 @@
-//! [Doubts](super::TermDoubt) about the times in a query. Times are text, so `10:00:00Z` sorts after `10:00:00.000000Z`,
+//! [Checks](super::MismatchCheck) the format of the times in a query. Times are text, so `10:00:00Z` sorts after `10:00:00.000000Z`,
 //! and a date sorts before all times of its day.
 
 use std::ops::Bound;
 
-use super::doubt::{Condition, Question, Role};
-use super::{Scalar, TermDoubt, TermMistake, TermRange};
+use super::mismatch::{Condition, Question, Role};
+use super::{Mismatch, MismatchCheck, Scalar, TermRange};
 use crate::key_parts::time::is_start_of_time;
 
 /// The finest time of day. Each zero stands for a digit.
@@ -34,7 +34,7 @@ struct Time<'a> {
 }
 
 /// `first` is the first term that the query has found, in the field of its bounds.
-pub(super) fn doubt(condition: &Condition, first: Option<&Scalar>) -> Option<TermDoubt> {
+pub(super) fn check(condition: &Condition, first: Option<&Scalar>) -> Option<MismatchCheck> {
     let written = text_of(&condition.value)?;
     let prefix = |prefix: &str| TermRange { prefix: Some(prefix.to_owned()), ..TermRange::default() };
     if PERIODS.contains(&written.len()) && is_start_of_time(written) {
@@ -58,20 +58,20 @@ pub(super) fn is_time(text: &str) -> bool {
 }
 
 impl TimeQuestion {
-    pub fn judge(self, term: &Scalar) -> Option<TermDoubt> {
+    pub fn judge(self, term: &Scalar) -> Option<MismatchCheck> {
         let stored = Time::read(text_of(term)?)?;
         match self {
-            TimeQuestion::IsTime => Some(TermDoubt::Proven(TermMistake::WholePeriod)),
+            TimeQuestion::IsTime => Some(MismatchCheck::Proven(Mismatch::WholePeriod)),
             TimeQuestion::WhichForm(condition) => compare(&condition, &stored),
             TimeQuestion::HasForm(form) => {
-                (stored.form() == form).then_some(TermDoubt::Proven(TermMistake::TimeForm(form)))
+                (stored.form() == form).then_some(MismatchCheck::Proven(Mismatch::TimeForm(form)))
             }
         }
     }
 }
 
 /// Times with offsets have no order as text, so no form of a query would be right for them.
-fn compare(condition: &Condition, stored: &Time<'_>) -> Option<TermDoubt> {
+fn compare(condition: &Condition, stored: &Time<'_>) -> Option<MismatchCheck> {
     let written = text_of(&condition.value)?;
     let time = Time::read(written)?;
     let form = stored.form();
@@ -79,7 +79,7 @@ fn compare(condition: &Condition, stored: &Time<'_>) -> Option<TermDoubt> {
         return None;
     }
     if time.has_offset() {
-        return UTC.contains(&stored.zone).then_some(TermDoubt::Proven(TermMistake::TimeForm(form)));
+        return UTC.contains(&stored.zone).then_some(MismatchCheck::Proven(Mismatch::TimeForm(form)));
     }
     let (meant, is_exact) = time.in_form_of(stored);
     let misplaced = match condition.role {

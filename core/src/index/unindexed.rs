@@ -13,10 +13,12 @@ use crate::range::{Direction, Span, after_prefix};
 
 /// The most marked keys that a query reads.
 pub const MAX_UNINDEXED: usize = 100;
+/// A step of a query parses no further marked value after this many bytes, which include the decompressed bytes.
+pub const MAX_UNINDEXED_BYTES: usize = 128 << 20;
 
 /// The terms of a value cannot be computed, because of its size or its compression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Unreadable;
+pub(super) struct Unreadable;
 
 /// Why a query could lack matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +28,11 @@ pub enum Unchecked {
          could lack matches. {REMEDY}"
     )]
     TooMany,
+    #[error(
+        "the values that are too large for the index have over {} MiB together, so the query could lack matches. {REMEDY}",
+        MAX_UNINDEXED_BYTES >> 20
+    )]
+    TooManyBytes,
     #[error(
         "a value is too large to be checked, or has another compression than gzip or deflate, so the query could lack a \
          match. {REMEDY}"
@@ -43,27 +50,41 @@ pub struct UnindexedEntries {
     limit: usize,
     /// Has one entry beyond the limit, if there are further entries.
     entries: BTreeSet<Bytes>,
+    read_bytes: usize,
 }
 
 impl UnindexedEntries {
     /// Where an index has its markers.
     pub fn markers() -> Span {
-        let from = Term::UNINDEXED.entry(&[]);
-        let until = after_prefix(&from).expect("a term ends with a zero").into();
-        Span { from, until, direction: Direction::Ascending }
+        span_of(&Term::UNINDEXED)
+    }
+
+    /// Where an index has the entries of the values that it leaves out. They include all marked values.
+    pub fn left_out() -> Span {
+        span_of(&Term::LEFT_OUT)
+    }
+
+    /// The markers that stand for a page of [left-out](UnindexedEntries::left_out) entries.
+    pub fn markers_for(left_out: &EntryPage) -> EntryPage {
+        let marker = |entry| Term::split_entry(entry).map(|(_, key)| Term::UNINDEXED.entry(&key));
+        EntryPage { entries: left_out.entries.iter().filter_map(marker).collect(), has_more: left_out.has_more }
     }
 
     pub fn new(span: Span, limit: usize) -> UnindexedEntries {
-        UnindexedEntries { span, limit: limit.max(1), entries: BTreeSet::new() }
+        UnindexedEntries { span, limit: limit.max(1), entries: BTreeSet::new(), read_bytes: 0 }
     }
 
     /// Adds the entries of one sibling. Returns whether it has any in the span.
     ///
     /// # Errors
-    /// [`Unreadable`].
-    pub fn add(&mut self, source: &Source, key: &ObjectKey, sibling: &Sibling) -> Result<bool, Unreadable> {
+    /// [`Unchecked::TooManyBytes`] or [`Unchecked::Unreadable`].
+    pub fn add(&mut self, source: &Source, key: &ObjectKey, sibling: &Sibling) -> Result<bool, Unchecked> {
+        if self.read_bytes >= MAX_UNINDEXED_BYTES {
+            return Err(Unchecked::TooManyBytes);
+        }
+        let all = source.all_terms(key, &sibling.value, &mut self.read_bytes);
         let mut has_any = false;
-        for terms in source.all_terms(key, &sibling.value)? {
+        for terms in all.map_err(|Unreadable| Unchecked::Unreadable)? {
             let entries = terms.entries_in(key.key(), &self.span, self.limit + 1);
             has_any |= !entries.is_empty();
             self.entries.extend(entries);
@@ -92,4 +113,10 @@ impl UnindexedEntries {
             Direction::Descending => self.entries.pop_first(),
         };
     }
+}
+
+fn span_of(term: &Term) -> Span {
+    let from = term.entry(&[]);
+    let until = after_prefix(&from).expect("a term ends with a zero").into();
+    Span { from, until, direction: Direction::Ascending }
 }

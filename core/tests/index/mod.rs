@@ -3,7 +3,7 @@
 
 mod attributes;
 mod catalog;
-mod doubts;
+mod mismatches;
 mod queries;
 mod terms;
 mod unindexed;

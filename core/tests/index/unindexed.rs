@@ -8,7 +8,9 @@ use flate2::Compression;
 use flate2::read::{DeflateEncoder, GzEncoder, ZlibEncoder};
 use proptest::collection::btree_set;
 use proptest::prelude::*;
-use starling_core::index::{MAX_TERM_BYTES, MAX_TERMS, Term, TermRange, UnindexedEntries, Unreadable};
+use starling_core::index::{
+    MAX_TERM_BYTES, MAX_TERMS, MAX_UNINDEXED_BYTES, Term, TermRange, Unchecked, UnindexedEntries, is_quick_to_parse,
+};
 use starling_core::metadata::{CONTENT_ENCODING, Metadata};
 use starling_core::object::{Object, Value};
 use starling_core::range::Direction;
@@ -30,7 +32,7 @@ fn gzip(json: &str) -> Value {
 }
 
 /// The whole terms that a query finds in one value, with pages of two matches.
-fn find(source: &Source, value: Value, mut range: TermRange) -> Result<Vec<Vec<Scalar>>, Unreadable> {
+fn find(source: &Source, value: Value, mut range: TermRange) -> Result<Vec<Vec<Scalar>>, Unchecked> {
     let key = key("g/k");
     let object = replaced(Object::default(), 1, value);
     let sibling = &object.siblings()[0];
@@ -140,8 +142,30 @@ fn gzip_and_deflate_are_indexed_and_other_compressions_are_unreadable() {
     assert_eq!(find(&source, large, TermRange::default()), Ok(vec![vec![1.into()]]));
     for value in [padded(16 << 20), encoded("br", &b"\xff"[..])] {
         assert_eq!(terms(&value), MARKED);
-        assert_eq!(find(&source, value, TermRange::default()), Err(Unreadable));
+        assert_eq!(find(&source, value, TermRange::default()), Err(Unchecked::Unreadable));
     }
+}
+
+#[test]
+fn a_step_parses_a_limited_number_of_bytes_and_counts_them_after_decompression() {
+    let source = source(&["a"]);
+    let mut entries = UnindexedEntries::new(TermRange::default().span(&source).unwrap(), 2);
+    let mut add = |value| entries.add(&source, &key("g/k"), &replaced(Object::default(), 1, value).siblings()[0]);
+    let binary = Value::live(vec![0xff; (MAX_UNINDEXED_BYTES - 80_000) / 16].into());
+    for _ in 0..16 {
+        assert_eq!(add(binary.clone()), Ok(false));
+    }
+    let compressed = gzip(&format!(r#"{{"a":1}}{}"#, " ".repeat(80_000)));
+    assert_eq!(add(compressed.clone()), Ok(true));
+    assert_eq!(add(compressed), Err(Unchecked::TooManyBytes));
+}
+
+#[test]
+fn only_small_values_without_compression_are_quick_to_parse() {
+    let is_quick = |value| is_quick_to_parse(&[&replaced(Object::default(), 1, value).siblings()[0]]);
+    assert!(is_quick(Value::live("{}".into())));
+    assert!(!is_quick(Value::live(" ".repeat(100_000).into())));
+    assert!(!is_quick(gzip("{}")));
 }
 
 /// Markers are stored. If this test fails, fix the code and not the test.

@@ -98,10 +98,18 @@ impl LocalStore {
 
 /// None unless this node has built the index. A write can replace an entry with a marker, or a marker with an entry. So the
 /// markers are read both before and after the entries.
+///
+/// Until an upgraded node has its markers, it marks all left-out values. If they are too many, the index counts as not built,
+/// so that the other replicas answer.
 pub(super) fn read_entries(store: &Store, read: &ReadIndex) -> Result<Option<OwnEntries>, StoreError> {
+    let lacks_markers = store.lacks_markers(read.index);
     let markers = || {
         if read.bucket.properties().holds_items() {
             return Ok(Some(EntryPage::default()));
+        }
+        if lacks_markers {
+            let left_out = store.read_index(read.index, &UnindexedEntries::left_out(), MAX_UNINDEXED)?;
+            return Ok(left_out.filter(|page| !page.has_more).as_ref().map(UnindexedEntries::markers_for));
         }
         store.read_index(read.index, &UnindexedEntries::markers(), MAX_UNINDEXED)
     };

@@ -35,12 +35,14 @@ use tokio::sync::Semaphore;
 use self::indexes::OwnEntries;
 use self::read_batches::ReadBatches;
 use crate::local_store::pacer::Pacer;
-use crate::runtime::environment::Environment;
+use crate::runtime::environment::{Environment, Unfinished};
 use crate::runtime::memory::{ByteBudget, MemoryBudgets};
 
 /// Maximum number of concurrent disk reads. In production, each occupies a thread. Further reads wait until their
 /// deadline.
 const MAX_DISK_READS: usize = 32;
+/// Maximum number of large values that are parsed at once. Further values wait until their deadline.
+const MAX_PARSES: usize = 4;
 
 /// A node's copy of a key, and whether the copy counts in a read quorum.
 pub type ReplicaCopy = (ReplicaState, Option<Object>);
@@ -53,6 +55,7 @@ pub struct LocalStore {
     disk_reads: Arc<Semaphore>,
     /// Limits the disk reads that load whole objects by their keys.
     object_reads: Arc<Semaphore>,
+    parses: Arc<Semaphore>,
     background_sends: ByteBudget,
     batches: Arc<Batches>,
     pub pacer: Arc<Pacer>,
@@ -94,9 +97,19 @@ impl LocalStore {
         }
         let disk_reads = Arc::new(Semaphore::new(MAX_DISK_READS));
         let object_reads = Arc::new(Semaphore::new(memory.object_reads));
+        let parses = Arc::new(Semaphore::new(MAX_PARSES.min(memory.threads)));
         let background_sends = ByteBudget::new(memory.background_sends);
         let batches = Arc::new(Batches::new());
-        LocalStore { store, environment, disk_reads, object_reads, background_sends, batches, pacer: Arc::new(pacer) }
+        LocalStore {
+            store,
+            environment,
+            disk_reads,
+            object_reads,
+            parses,
+            background_sends,
+            batches,
+            pacer: Arc::new(pacer),
+        }
     }
 
     /// This node's id.
@@ -129,6 +142,19 @@ impl LocalStore {
             result
         };
         self.environment.block(read).await.unwrap_or_else(|panic| Err(StoreError::Damaged(panic.to_string())))
+    }
+
+    /// Parses large values on a blocking thread. This has its own limit, so that it cannot starve the disk reads.
+    pub(crate) async fn parse<T: Send + 'static>(
+        &self,
+        parse: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Unfinished> {
+        let permit = Arc::clone(&self.parses).acquire_owned().await;
+        let parse = move || {
+            let _permit = permit;
+            parse()
+        };
+        self.environment.block(parse).await
     }
 
     /// As [`LocalStore::read`], for objects of unknown size. With little memory, few of these reads run at once.

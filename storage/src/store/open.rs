@@ -142,6 +142,7 @@ impl Store {
             acceptor: AcceptorState::read(&*engine, writers)?,
             settings: ArcSwap::from_pointee(CurrentSettings::new(meta::read_settings(&*engine)?)),
             indexes: IndexState::read(&*engine)?,
+            unmarked_indexes: Mutex::new(super::renewal::read_outdated(&*engine, run.counter)?),
             change_log,
             peer_runs: Mutex::new(PeerRuns {
                 last: meta::read_peer_runs(&*engine)?,

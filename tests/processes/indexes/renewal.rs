@@ -2,6 +2,7 @@
 
 use starling_client::Client;
 use starling_client::index::Source;
+use starling_core::index::MAX_UNINDEXED;
 use starling_core::metadata::Metadata;
 use starling_tests::{Cluster, Starling, eventually, level, previous_release, short_or_soak};
 
@@ -68,6 +69,7 @@ async fn the_entries_of_c6244a5b_are_renewed_after_a_kill_and_after_a_downgrade(
     restart(&mut cluster, None, &["--allow-downgrade", "on", "--handoff-rate", "1KiB"]).await;
     let shops = cluster.patient_client().await.bucket("shops").unwrap();
     shops.delete("k0").w(level("all")).await.unwrap();
+    shops.wait_for_index("by-city", |_| ()).await.unwrap();
     shops.query("by-city").equal("Bern").await.expect("the index answers during the renewal");
     write(&cluster.patient_client().await, 0..1).await;
     cluster.kill(1);
@@ -111,4 +113,29 @@ async fn a_rolling_upgrade_finds_the_values_that_0_1_5_has_left_out_and_a_downgr
     }
     cluster.set_build(Some(previous_release));
     restart(&mut cluster, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queries_find_the_values_that_0_1_5_has_left_out_long_before_the_renewal_ends() {
+    let Some(previous_release) = previous_release() else { return };
+    let mut cluster = Cluster::start_build(1, previous_release).await;
+    let client = cluster.patient_client().await;
+    let buckets = |client: &Client| [client.bucket("articles").unwrap(), client.strict("sparse").unwrap()];
+    let [articles, sparse] = buckets(&client);
+    for bucket in [&articles, &sparse] {
+        bucket.create_index("by-tag", ["tags"]).await.unwrap();
+        write_articles(bucket).await;
+    }
+    let without_tags = (0..=MAX_UNINDEXED).map(|number| (format!("other{number}"), "{}"));
+    sparse.put_many(without_tags).await.into_result().unwrap();
+
+    // At this rate, the renewal cannot end during the test.
+    cluster.stop(1);
+    cluster.set_flags(&["--handoff-rate", "1"]);
+    cluster.restart(1).await;
+    let [articles, sparse] = buckets(&cluster.patient_client().await);
+    assert_eq!(numbers(articles.query("by-tag").equal("recalled")).await, [0, 1, 2, 3, 4]);
+    sparse.wait_for_index("by-tag", |_| ()).await.unwrap();
+    assert_eq!(numbers(sparse.query("by-tag").equal("recalled")).await, [0, 1, 2, 3, 4]);
+    assert!(!cluster.log_of(1).contains("renewed the index entries"));
 }

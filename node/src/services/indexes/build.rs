@@ -39,6 +39,7 @@ impl Indexes {
                 Build::Running { partition, records, .. } => {
                     ((u32::from(partition.0) * 100 / partitions) as u8, records)
                 }
+                Build::Done { records } if store.lacks_markers(id) => (99, records),
                 Build::Done { records } => (100, records),
                 Build::Dropped { .. } => return None,
             };
@@ -124,12 +125,23 @@ impl Indexes {
         let reading = store.pacer.begin_step(Urgency::Routine).await;
         let step = store.read(move |store| store.build_step(&name, from, max_bytes)).await?;
         drop(reading);
-        let work = step.keys.iter().map(|key| (key.clone(), IndexWork::Build)).collect();
-        store.do_index_work(index.id, work, Urgency::Routine).await?;
-        if bucket.properties().uses_paxos() {
-            self.retain_chosen_terms(index, step.keys.clone(), Urgency::Routine).await?;
-        }
+        self.index_keys(bucket, index, step.keys.clone(), Urgency::Routine).await?;
         Ok(step)
+    }
+
+    pub(super) async fn index_keys(
+        &self,
+        bucket: &BucketName,
+        index: &Definition,
+        keys: Vec<ObjectKey>,
+        urgency: Urgency,
+    ) -> Result<(), StoreError> {
+        let work = keys.iter().map(|key| (key.clone(), IndexWork::Build)).collect();
+        self.cluster.store.do_index_work(index.id, work, urgency).await?;
+        if bucket.properties().uses_paxos() {
+            self.retain_chosen_terms(index, keys, urgency).await?;
+        }
+        Ok(())
     }
 
     /// An undecided write may have replaced the chosen value of a strict key before the index existed (R42).

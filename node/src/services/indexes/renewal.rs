@@ -1,6 +1,8 @@
-//! Renews the index entries that another release has stored: adds the entries of each record as a build does, and then
-//! removes the entries that no record has. The progress is not stored, so a restart begins again.
+//! Renews the index entries that another release has stored. First it indexes the left-out values again, because queries need
+//! their markers. Then it adds the entries of each record as a build does, and removes the entries that no record has. The
+//! progress is not stored, so a restart begins again.
 
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -27,6 +29,8 @@ impl Indexes {
         let outdated =
             outdated.inspect_err(|error| tracing::warn!(%error, "the indexes are renewed at the next start"));
         let Ok(Some(outdated)) = outdated else { return };
+        self.outdated_count.store(outdated.len(), Ordering::Relaxed);
+        self.add_markers(&outdated).await;
         for (done, (bucket, index)) in outdated.iter().enumerate() {
             self.outdated_count.store(outdated.len() - done, Ordering::Relaxed);
             self.renew(bucket, index).await;
@@ -36,6 +40,46 @@ impl Indexes {
         }
         self.outdated_count.store(0, Ordering::Relaxed);
         tracing::info!(indexes = outdated.len(), "renewed the index entries of another release");
+    }
+
+    /// Queries may be waiting for this, so it ignores the rate of transfers. The indexes take turns.
+    async fn add_markers(&self, outdated: &[(BucketName, Definition)]) {
+        let store = &self.cluster.store;
+        let mut turns: VecDeque<(usize, Option<Bytes>)> = (0..outdated.len()).map(|number| (number, None)).collect();
+        while let Some((number, after)) = turns.pop_front() {
+            let (bucket, index) = &outdated[number];
+            if !store.catalog().of(bucket).definitions.contains(index) {
+                continue;
+            }
+            let step = self.marker_step(bucket, index, after.clone()).await;
+            match &step {
+                Ok(None) => store.finish_markers(index.id),
+                Ok(last) => turns.push_back((number, last.clone())),
+                Err(_) => turns.push_back((number, after)),
+            }
+            let has_failed = step.is_err();
+            self.note_result(index.id, step.map(drop));
+            self.cluster.jobs.report_obstacle(Job::IndexBuild, self.stuck_build());
+            if has_failed {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    /// Returns the last entry of the step. None at the end.
+    async fn marker_step(
+        &self,
+        bucket: &BucketName,
+        index: &Definition,
+        after: Option<Bytes>,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let name = bucket.clone();
+        let definition = index.clone();
+        let step = self.cluster.store.read(move |store| store.left_out_step(&name, &definition, after)).await?;
+        if !step.keys.is_empty() {
+            self.index_keys(bucket, index, step.keys, Urgency::Repair).await?;
+        }
+        Ok(step.last)
     }
 
     async fn renew(&self, bucket: &BucketName, index: &Definition) {

@@ -14,7 +14,7 @@ use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::quorum::Level;
 use starling_proto::bulk::Results;
-use starling_proto::data::GetRequest;
+use starling_proto::data::{GetRequest, RequestError};
 
 use super::candidates::Candidates;
 use super::{Candidate, QueryRead};
@@ -41,14 +41,13 @@ impl QueryRead<'_> {
         self.merge_copies(candidates, &mut reads, hinted).await;
 
         let time = node.cluster.expiry_time();
-        let is_match = |candidate: &Candidate, found: &Found| {
-            let live = found.answer.object.present(ValueKind::of(found.ring.read(), &candidate.key), time.now);
-            candidate.term != Term::UNINDEXED && self.index.source.matches(&candidate.key, &live, &candidate.term)
-        };
         let mut matches = Vec::with_capacity(reads.len());
         let mut of_primaries: Vec<(ObjectKey, Vec<NodeId>)> = Vec::with_capacity(reads.len());
         for (candidate, found) in candidates.iter().zip(&reads) {
-            let rejected = found.as_ref().ok().filter(|found| !is_match(candidate, found));
+            let rejected = match found {
+                Ok(found) if !self.is_match(candidate, found, &time).await? => Some(found),
+                Ok(_) | Err(_) => None,
+            };
             let unread = rejected.map(|found| self.unread_primaries(candidate, found, step));
             matches.push(rejected.is_none());
             of_primaries.push((candidate.key.clone(), unread.unwrap_or_default()));
@@ -57,12 +56,24 @@ impl QueryRead<'_> {
         let named = node.read_named(request, of_primaries).await?;
         let has_changed: Vec<bool> = named.iter().map(Option::is_some).collect();
         self.merge_copies(candidates, &mut reads, named).await;
-        let check = |(index, found): (usize, Result<Found, _>)| {
-            let still_matches =
-                |found: &Found| if has_changed[index] { is_match(&candidates[index], found) } else { matches[index] };
-            found.map(|found| Checked { is_match: still_matches(&found), found })
-        };
-        Ok((reads.into_iter().enumerate().map(check).collect(), time))
+        let mut checked = Vec::with_capacity(reads.len());
+        for (index, found) in reads.into_iter().enumerate() {
+            let is_match = match &found {
+                Ok(found) if has_changed[index] => self.is_match(&candidates[index], found, &time).await?,
+                Ok(_) | Err(_) => matches[index],
+            };
+            checked.push(found.map(|found| Checked { found, is_match }));
+        }
+        Ok((checked, time))
+    }
+
+    async fn is_match(&self, candidate: &Candidate, found: &Found, time: &ExpiryTime) -> Result<bool, RequestError> {
+        if candidate.term == Term::UNINDEXED {
+            return Ok(false);
+        }
+        let live = found.answer.object.present(ValueKind::of(found.ring.read(), &candidate.key), time.now);
+        let term = candidate.term.clone();
+        self.parse(&candidate.key, &live, move |source, key, live| source.matches(key, live, &term)).await
     }
 
     async fn read_quorums(&self, candidates: &[Candidate]) -> Result<Results<Found>, StepError> {

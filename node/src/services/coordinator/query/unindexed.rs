@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use starling_core::index::{EntryPage, MAX_UNINDEXED, Unchecked, UnindexedEntries, Unreadable};
+use starling_core::index::{EntryPage, MAX_UNINDEXED, Unchecked, UnindexedEntries};
 use starling_core::kind::ValueKind;
 use starling_core::paging::PageState;
 use starling_core::range::Span;
@@ -32,19 +32,24 @@ impl QueryRead<'_> {
             let (read, unread) = rest.split_at(reads.len());
             for (Candidate { key, .. }, checked) in read.iter().zip(reads) {
                 let Checked { found, .. } = checked?;
+                let live = found.answer.object.present(ValueKind::of(found.ring.read(), key), time.now);
+                let adding = self.parse(key, &live, move |source, key, live| {
+                    let added = Vec::from_iter(live.iter().map(|sibling| entries.add(source, key, sibling)));
+                    (entries, added)
+                });
+                let (extended, added) = adding.await?;
+                entries = extended;
                 let mut has_entries = false;
-                for sibling in found.answer.object.present(ValueKind::of(found.ring.read(), key), time.now) {
-                    match entries.add(&self.index.source, key, sibling) {
+                for of_sibling in added {
+                    match of_sibling {
                         Ok(has_any) => has_entries |= has_any,
-                        Err(Unreadable) => skip(Unchecked::Unreadable, state)?,
+                        Err(why) => skip(why, state)?,
                     }
                 }
                 if !has_entries {
                     self.unindexed_without_match.insert(key.key().clone());
                 }
                 self.node.counters.query_unindexed_reads.add(1);
-                // These values are large, and parsing them takes long.
-                tokio::task::yield_now().await;
             }
             rest = unread;
         }

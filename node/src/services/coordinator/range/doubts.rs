@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use starling_core::index::{TermDoubt, TermMistake};
+use starling_core::index::{Mismatch, MismatchCheck};
 use starling_core::name::BucketName;
 use starling_core::range::{Doubt, GroupRange, Mistake, encoded_prefix};
 use starling_proto::data::{KeysRequest, RequestError};
@@ -47,9 +47,9 @@ impl Coordinator {
         let catalog = self.cluster.store.catalog();
         let source = catalog.of(&query.bucket).named(&query.index).map(|index| &index.source);
         if let Some(source) = source.filter(|_| query.range.after.is_none()) {
-            for doubt in query.range.form_doubts(source, page.found.count, &page.terms) {
-                if let Some(mistake) = Box::pin(self.settle(request, &query, doubt)).await {
-                    return Err(invalid(mistake));
+            for check in query.range.mismatch_checks(source, page.found.count, &page.terms) {
+                if let Some(mismatch) = Box::pin(self.settle(request, &query, check)).await {
+                    return Err(invalid(mismatch));
                 }
             }
         }
@@ -97,17 +97,17 @@ impl Coordinator {
         }
     }
 
-    /// Runs the probes of a doubt. None if they prove no mistake.
+    /// Runs the probes of a check. None if they prove no mismatch.
     async fn settle(
         self: &Arc<Self>,
         request: &Request,
         asked: &QueryRequest,
-        mut doubt: TermDoubt,
-    ) -> Option<TermMistake> {
+        mut check: MismatchCheck,
+    ) -> Option<Mismatch> {
         loop {
-            let probe = match doubt {
-                TermDoubt::Proven(mistake) => return Some(mistake),
-                TermDoubt::Open(probe) => probe,
+            let probe = match check {
+                MismatchCheck::Proven(mismatch) => return Some(mismatch),
+                MismatchCheck::Open(probe) => probe,
             };
             let contents = RangeContents::Entries { values: false, contexts: false };
             let query = QueryRequest { range: probe.range.clone(), limit: probe.limit, contents, ..asked.clone() };
@@ -115,7 +115,7 @@ impl Coordinator {
             if page.terms.is_empty() && page.found.next.is_some() {
                 return None;
             }
-            doubt = probe.judge(&page.terms)?;
+            check = probe.judge(&page.terms)?;
         }
     }
 

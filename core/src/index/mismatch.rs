@@ -1,6 +1,7 @@
-//! Recognises a query whose values or bounds have another form than the indexed terms, and would find other keys.
+//! Detects a mismatch between a query and the indexed terms: its values or bounds have a different type or format, so it
+//! would return the wrong keys.
 //!
-//! The form of a query alone proves no mistake. So a doubt names a [`Probe`]: a small query whose terms decide it.
+//! The query alone proves no mismatch. So an open check names a [`Probe`]: a small query whose terms decide the check.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -14,14 +15,14 @@ use crate::range::Direction;
 const SAMPLED_NUMBERS: usize = 32;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TermDoubt {
-    Proven(TermMistake),
+pub enum MismatchCheck {
+    Proven(Mismatch),
     Open(Box<Probe>),
 }
 
 /// The messages leave out the bounds, because values must stay out of logs.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum TermMistake {
+pub enum Mismatch {
     #[error(
         "the indexed field has text, but the query has a number or a boolean, which matches no text. Give it as text: \
          \"7\" in a client or over HTTP, or --text in the CLI. To compare numbers by size, store them as numbers: \
@@ -38,16 +39,16 @@ pub enum TermMistake {
          `starling import --field NAME=number`. If you mean the order of text, add an empty prefix: --prefix '' in the CLI"
     )]
     NumbersAsText,
-    /// Has an example of the indexed form.
+    /// Has an example of the indexed format.
     #[error(
-        "the indexed field has times in another form than the query, so the query would find other keys. Write the time \
-         as {0}"
+        "the time in the query has a different format than the times in the index. Times are compared as text, so the \
+         query would return the wrong keys. Write the time in this format: {0}"
     )]
     TimeForm(String),
     #[error(
-        "the query names a whole day, month or year, but the indexed field has finer times, which sort after that text. \
-         To find all of a day, give the date as the prefix: --prefix 2026-03-10. To end with that day, give the next day \
-         as the exclusive bound `to`"
+        "the query has only a date, a month or a year, but the times in the index are more precise, so the query would \
+         miss them. To find a whole day, give the date as the prefix: --prefix 2026-03-10. To include the last day of a \
+         range, give the next day as the exclusive bound `to`"
     )]
     WholePeriod,
 }
@@ -64,8 +65,8 @@ pub struct Probe {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Question {
     /// Does the field have the other JSON type? If so, the next probe looks for the query's own type.
-    HasOtherType(Box<TermRange>, TermMistake),
-    LacksOwnType(TermMistake),
+    HasOtherType(Box<TermRange>, Mismatch),
+    LacksOwnType(Mismatch),
     /// Do the numbers in these texts differ in width from each other, or from these widths?
     HasOtherWidths(BTreeSet<usize>),
     Time(TimeQuestion),
@@ -91,19 +92,19 @@ pub(super) enum Role {
 }
 
 impl TermRange {
-    /// The doubts that the query's first page does not remove. That page has `count` matches, and their `terms` unless
+    /// The checks that the query's first page leaves open. That page has `count` matches, and their `terms` unless
     /// it only counts them.
-    pub fn form_doubts(&self, source: &Source, count: usize, terms: &[Vec<Scalar>]) -> Vec<TermDoubt> {
+    pub fn mismatch_checks(&self, source: &Source, count: usize, terms: &[Vec<Scalar>]) -> Vec<MismatchCheck> {
         // The name of a Riak field states its type.
         let is_json = matches!(source, Source::Fields(_));
         let conditions = self.conditions(count);
-        let of_types = conditions.iter().filter(|_| is_json && count == 0).filter_map(Condition::doubt_of_type);
-        let mut doubts: Vec<TermDoubt> = of_types.collect();
-        doubts.dedup();
-        doubts.extend(self.doubt_of_order(terms).filter(|_| is_json));
+        let of_types = conditions.iter().filter(|_| is_json && count == 0).filter_map(Condition::check_of_type);
+        let mut checks: Vec<MismatchCheck> = of_types.collect();
+        checks.dedup();
+        checks.extend(self.check_of_order(terms).filter(|_| is_json));
         let first = terms.first().and_then(|term| term.get(self.equal.len()));
-        doubts.extend(conditions.iter().filter_map(|condition| times::doubt(condition, first)));
-        doubts
+        checks.extend(conditions.iter().filter_map(|condition| times::check(condition, first)));
+        checks
     }
 
     /// The conditions to check. Values and the prefix are checked only if the page is empty.
@@ -123,7 +124,7 @@ impl TermRange {
 
     /// For a query whose bounds or direction rely on the order of texts that may be numbers. A prefix says that the caller
     /// thinks of text.
-    fn doubt_of_order(&self, terms: &[Vec<Scalar>]) -> Option<TermDoubt> {
+    fn check_of_order(&self, terms: &[Vec<Scalar>]) -> Option<MismatchCheck> {
         let field = self.equal.len();
         let bounds: BTreeSet<usize> = self.bounds().iter().map(width_of).collect::<Option<_>>()?;
         let found: BTreeSet<usize> = terms.iter().filter_map(|term| width_of(term.get(field)?)).collect();
@@ -135,25 +136,25 @@ impl TermRange {
         let range = TermRange { equal: self.equal.clone(), ..texts_like_numbers() };
         let probe =
             Probe { range, limit: SAMPLED_NUMBERS, question: Question::HasOtherWidths(&bounds | &found), field };
-        (relies_on_order && self.prefix.is_none()).then(|| TermDoubt::Open(Box::new(probe)))
+        (relies_on_order && self.prefix.is_none()).then(|| MismatchCheck::Open(Box::new(probe)))
     }
 }
 
 impl Condition {
     /// Asks for the first term of this condition's field in the range.
-    pub fn probe(&self, range: TermRange, question: Question) -> TermDoubt {
+    pub fn probe(&self, range: TermRange, question: Question) -> MismatchCheck {
         let range = TermRange { equal: self.equal.clone(), ..range };
-        TermDoubt::Open(Box::new(Probe { range, limit: 1, question, field: self.equal.len() }))
+        MismatchCheck::Open(Box::new(Probe { range, limit: 1, question, field: self.equal.len() }))
     }
 
-    fn doubt_of_type(&self) -> Option<TermDoubt> {
+    fn check_of_type(&self) -> Option<MismatchCheck> {
         let from = |lowest: Scalar| TermRange { from: Some(lowest), ..TermRange::default() };
         let numbers = || from(Scalar::Number(Number::practical_minimum()));
         let booleans = || from(false.into());
-        let (other, own, mistake) = match &self.value {
+        let (other, own, mismatch) = match &self.value {
             Scalar::Null => return None,
-            Scalar::Bool(flag) => (TermRange::only(flag.to_string()), booleans(), TermMistake::FieldHasText),
-            Scalar::Number(_) => (texts_like_numbers(), numbers(), TermMistake::FieldHasText),
+            Scalar::Bool(flag) => (TermRange::only(flag.to_string()), booleans(), Mismatch::FieldHasText),
+            Scalar::Number(_) => (texts_like_numbers(), numbers(), Mismatch::FieldHasText),
             Scalar::Text(text) => {
                 let other = match Scalar::from_json(text) {
                     Ok(Scalar::Bool(_)) => booleans(),
@@ -161,29 +162,29 @@ impl Condition {
                     _ if is_start_of_time(text) || times::is_time(text) => numbers(),
                     _ => return None,
                 };
-                (other, from("".into()), TermMistake::FieldHasNoText)
+                (other, from("".into()), Mismatch::FieldHasNoText)
             }
         };
         let own = TermRange { equal: self.equal.clone(), ..own };
-        Some(self.probe(other, Question::HasOtherType(Box::new(own), mistake)))
+        Some(self.probe(other, Question::HasOtherType(Box::new(own), mismatch)))
     }
 }
 
 impl Probe {
-    /// `terms` is the probe's first page. Do not pass an empty page that is not the last. None if the doubt is removed.
-    pub fn judge(self, terms: &[Vec<Scalar>]) -> Option<TermDoubt> {
+    /// `terms` is the probe's first page. Do not pass an empty page that is not the last. None if there is no mismatch.
+    pub fn judge(self, terms: &[Vec<Scalar>]) -> Option<MismatchCheck> {
         let found: Vec<&Scalar> = terms.iter().filter_map(|term| term.get(self.field)).collect();
         match self.question {
-            Question::HasOtherType(own, mistake) => {
-                let question = Question::LacksOwnType(mistake);
+            Question::HasOtherType(own, mismatch) => {
+                let question = Question::LacksOwnType(mismatch);
                 let next = Probe { range: *own, limit: 1, question, field: self.field };
-                (!found.is_empty()).then(|| TermDoubt::Open(Box::new(next)))
+                (!found.is_empty()).then(|| MismatchCheck::Open(Box::new(next)))
             }
-            Question::LacksOwnType(mistake) => found.is_empty().then_some(TermDoubt::Proven(mistake)),
+            Question::LacksOwnType(mismatch) => found.is_empty().then_some(MismatchCheck::Proven(mismatch)),
             Question::HasOtherWidths(known) => {
                 let widths: BTreeSet<usize> = found.into_iter().map(width_of).collect::<Option<_>>()?;
                 let is_proven = !widths.is_empty() && (&widths | &known).len() > 1;
-                is_proven.then_some(TermDoubt::Proven(TermMistake::NumbersAsText))
+                is_proven.then_some(MismatchCheck::Proven(Mismatch::NumbersAsText))
             }
             Question::Time(question) => question.judge(found.first()?),
         }
