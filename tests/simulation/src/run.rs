@@ -10,6 +10,7 @@ mod convergence;
 mod faults;
 mod final_checks;
 mod indexes;
+mod late_attempts;
 mod operator;
 mod regions;
 mod restored_copies;
@@ -280,6 +281,7 @@ impl Simulation {
             .or_else(|| self.region_by_region(Simulation::run_final_checks))
             .or_else(|| self.wait_for_handoff())
             .or_else(|| self.check_consumers())
+            .or_else(|| self.send_late_attempt())
             .or_else(|| self.disturb_open_cut())
             .or_else(|| self.abandon_commit())
             .or_else(|| self.restore_from_copies())

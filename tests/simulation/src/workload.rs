@@ -44,6 +44,7 @@ use crate::transcript::Transcript;
 pub use bank::{Bank, BankLog, bank_keys};
 pub use burst::RUNS_PER_BURSTS;
 pub use consumer::{Consumer, ConsumerCopy, CopyState, Expiry};
+pub use direct::call_directly;
 pub use indexes::{GROUP_INDEX, INDEX, IndexClient, query_all};
 pub use operation::{
     ClientOperation, DEFAULTS, Found, Levels, MAJORITY, OperationKind, OperationLog, RequestMode, WriteResult,

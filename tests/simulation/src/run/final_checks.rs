@@ -21,7 +21,7 @@ use crate::server::MAX_OBJECT_BYTES;
 use crate::workload::{self, ScanOrder};
 
 /// A bucket that the clients do not use.
-const BUCKET: &str = "exam";
+pub(super) const BUCKET: &str = "exam";
 /// After this time, an acknowledged write has reached all replicas.
 const REPLICATION_TIME: Duration = Duration::from_secs(2);
 

@@ -23,7 +23,7 @@ pub enum NoReply {
     Sent,
 }
 
-pub(super) async fn call_directly<T, F: Future<Output = Result<T, RpcError>>>(
+pub async fn call_directly<T, F: Future<Output = Result<T, RpcError>>>(
     network: &NetworkHandle,
     node: HostId,
     call: impl FnOnce(DataServiceClient, CallContext) -> F,
