@@ -132,6 +132,7 @@ impl Folder {
             key: self.key_path(&stem),
             client_authority: Some(self.certificate_path(&Stem::ClientsAuthority)).filter(|path| path.exists()),
             https: None,
+            allows_root_ca: false,
         }
     }
 

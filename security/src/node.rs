@@ -4,6 +4,7 @@
 mod files;
 mod https;
 mod in_use;
+mod root_ca;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,6 +50,8 @@ pub struct NodeFiles {
     pub client_authority: Option<PathBuf>,
     /// A certificate that the HTTPS port presents instead of the node certificate.
     pub https: Option<HttpsFiles>,
+    /// Whether a CA file may have a root that has signed other CAs. Every certificate under that root is then accepted.
+    pub allows_root_ca: bool,
 }
 
 /// The port on which a connection arrived.
@@ -78,9 +81,10 @@ pub struct NodeTls {
 impl NodeTls {
     /// # Errors
     /// A file cannot be read, or peers would refuse this node because its certificate has another name, does not match
-    /// the key, has expired, or is from another CA. It is also an error if nodes and clients have the same CA.
+    /// the key, has expired, or is from another CA. It is also an error if nodes and clients have the same CA, or
+    /// if a CA file has a root above another CA without [`NodeFiles::allows_root_ca`].
     pub fn load(files: NodeFiles, name: &NodeName) -> Result<Arc<NodeTls>, SecurityError> {
-        let loaded = ArcSwap::from_pointee(Contents::read(&files)?.load(name)?);
+        let loaded = ArcSwap::from_pointee(Contents::read(&files)?.load(name, files.allows_root_ca)?);
         let https = files.https.clone().map(HttpsCertificate::load).transpose()?;
         Ok(Arc::new(NodeTls { files, name: name.clone(), loaded, https, prefers_http1: AtomicBool::new(false) }))
     }
@@ -106,14 +110,14 @@ impl NodeTls {
     }
 
     fn reload_own(&self) -> Result<bool, SecurityError> {
-        let NodeFiles { authority, certificate, key, client_authority, https: _ } = &self.files;
+        let NodeFiles { authority, certificate, key, client_authority, https: _, allows_root_ca } = &self.files;
         if [authority, certificate, key].into_iter().chain(client_authority).any(|path| PemFile::is_pipe(path)) {
             return Ok(false);
         }
         let contents = Contents::read(&self.files)?;
         let has_changed = contents != self.loaded.load().contents;
         if has_changed {
-            self.loaded.store(Arc::new(contents.load(&self.name)?));
+            self.loaded.store(Arc::new(contents.load(&self.name, *allows_root_ca)?));
         }
         Ok(has_changed)
     }
@@ -135,12 +139,6 @@ impl NodeTls {
         }
         in_use.extend(self.https.iter().flat_map(HttpsCertificate::in_use));
         in_use
-    }
-
-    /// The trusted CA above the intermediate that signs node certificates, if there is one. Such a root may also sign
-    /// certificates for other services.
-    pub fn trusted_root(&self) -> Option<CertificateInUse> {
-        self.loaded.load().root.clone()
     }
 
     /// Performs the acceptor's side of the handshake. A caller need not present a certificate. There is no timeout

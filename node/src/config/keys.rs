@@ -89,6 +89,12 @@ pub const KEYS: &[Key] = &[
     )
     .with_details("See [A separate certificate for HTTPS](security.md#a-separate-certificate-for-https)"),
     unset("https_key_file", "The private key of the HTTPS certificate (PEM)"),
+    key(
+        "tls_allow_root_ca",
+        "off",
+        "With `on`, a CA file may have a root above an intermediate CA, and every certificate under that root is accepted",
+    )
+    .with_details("See [Use certificates from Vault or cert-manager](../guide/external-ca.md)"),
     unset("region_certs_dir", "The certificates for links to other regions; by default `regions` in `certs_dir`")
 .with_details("It has one directory for each link. See [Link regions](../guide/security.md#link-regions)"),
     unset(

@@ -112,7 +112,15 @@ impl Reader<'_> {
         let key = file("tls_key_file", folder.as_ref().map(|files| &*files.key));
         let client_authority = self.path("tls_client_authority_file").or_else(|| folder?.client_authority);
         let https = self.https_files();
-        Some(NodeFiles { authority: authority?, certificate: certificate?, key: key?, client_authority, https })
+        let allows_root_ca = self.one_of("tls_allow_root_ca", &["on", "off"]) == Some(0);
+        Some(NodeFiles {
+            authority: authority?,
+            certificate: certificate?,
+            key: key?,
+            client_authority,
+            https,
+            allows_root_ca,
+        })
     }
 
     fn https_files(&mut self) -> Option<HttpsFiles> {

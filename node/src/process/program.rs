@@ -144,7 +144,8 @@ fn print_config(matches: &ArgMatches) -> anyhow::Result<()> {
         None => format!("{:<width$}   {:<24} # not set\n", key.name, ""),
     };
     print(KEYS.iter().map(line).collect::<String>().as_bytes())?;
-    config(&settings).map(drop)
+    let files = config(&settings)?.security.files;
+    files.map_or(Ok(()), |files| files.check_for_root_ca()).map_err(|error| Usage(error.to_string()).into())
 }
 
 fn probe_node(of_probe: &ArgMatches) -> anyhow::Result<()> {

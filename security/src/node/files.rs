@@ -11,7 +11,7 @@ use starling_core::wall::WallTime;
 use crate::authority::{Authority, Chain, Usage};
 use crate::certificate::{NODE_URI, SHARED_URI};
 use crate::configs::{self, Identity};
-use crate::node::{CertificateInUse, CertificateRole};
+use crate::node::{CertificateInUse, CertificateRole, root_ca};
 use crate::pem::PemFile;
 use crate::verifiers::Trust;
 use crate::{NodeFiles, Port, SecurityError, Subject, reasons};
@@ -34,7 +34,6 @@ pub(super) struct Loaded {
     pub dialing: Arc<ClientConfig>,
     pub expires: WallTime,
     pub in_use: Vec<CertificateInUse>,
-    pub root: Option<CertificateInUse>,
 }
 
 impl Contents {
@@ -47,7 +46,7 @@ impl Contents {
         })
     }
 
-    pub fn load(self, name: &NodeName) -> Result<Loaded, SecurityError> {
+    pub fn load(self, name: &NodeName, allows_root_ca: bool) -> Result<Loaded, SecurityError> {
         let now = UnixTime::now();
         let identity = Identity::parse(&self.certificate, &self.key)?;
         let nodes = Authority::parse(&self.authority)?;
@@ -57,8 +56,9 @@ impl Contents {
             identity.chain.iter().map(|link| link.expires).chain(clients.iter().map(|clients| clients.expires(now)));
         let expires = ends.fold(nodes.expires(now), WallTime::min);
         let in_use = self.in_use(&identity, &nodes, clients.as_ref());
-        let root = nodes.parent_of(&identity.chain);
-        let root = root.map(|root| CertificateInUse::of(CertificateRole::Node, &self.authority.path, root));
+        if !allows_root_ca {
+            root_ca::refuse(&self.authority, &identity.chain, self.client_authority.as_ref())?;
+        }
         let trust = Trust::new(nodes, clients);
         let chain = Chain::of(&identity.signer.cert).expect("a file without certificates is refused");
         for usage in [Usage::Server, Usage::Client] {
@@ -73,7 +73,6 @@ impl Contents {
             trust,
             expires,
             in_use,
-            root,
         })
     }
 

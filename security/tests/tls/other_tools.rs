@@ -24,6 +24,7 @@ fn files(openssl: &Openssl, holder: &str) -> NodeFiles {
         key: openssl.file(&format!("{holder}.key")),
         client_authority: Some(openssl.file("clients.crt")),
         https: None,
+        allows_root_ca: false,
     }
 }
 
@@ -62,7 +63,7 @@ async fn a_chain_with_its_key_in_one_file_and_a_name_only_among_the_hosts_is_acc
 
     openssl.cat(&["n1.key", "n1.crt", "middle.crt", "nodes.crt"], "n1.key");
     openssl.cat(&["n1.crt", "middle.crt"], "n1.crt");
-    let in_one = NodeFiles { certificate: openssl.file("n1.key"), ..files(&openssl, "n1") };
+    let in_one = NodeFiles { certificate: openssl.file("n1.key"), allows_root_ca: true, ..files(&openssl, "n1") };
     assert_eq!(start(in_one).await.accepts(&showing(&openssl, "n1")).await, node("n1"));
 }
 
@@ -79,6 +80,21 @@ async fn two_intermediates_of_one_root_separate_nodes_from_clients_unless_the_ro
 
     openssl.cat(&["nodes.crt", "root.crt"], "nodes.crt");
     assert_says(NodeTls::load(files(&openssl, "n1"), &name("n1")).unwrap_err(), "put only the intermediate");
+}
+
+#[test]
+fn a_root_above_the_ca_of_nodes_or_users_is_refused_at_the_start_and_at_a_reload() {
+    let (openssl, _directory) = prepared();
+    let running = NodeTls::load(files(&openssl, "n1"), &name("n1")).unwrap();
+    openssl.issue("people", EC_SEC1, "/CN=people", "clients", AUTHORITY);
+    openssl.cat(&["people.crt", "clients.crt"], "clients.crt");
+    assert_says(running.reload().unwrap_err(), "could pass for a user");
+
+    openssl.issue("middle", EC_SEC1, "/CN=middle", "nodes", AUTHORITY);
+    openssl.issue("n1", EC_SEC1, "/CN=n1", "middle", LEAF);
+    openssl.cat(&["n1.crt", "middle.crt"], "n1.crt");
+    assert_says(NodeTls::load(files(&openssl, "n1"), &name("n1")).unwrap_err(), "could pass for a node");
+    NodeTls::load(NodeFiles { allows_root_ca: true, ..files(&openssl, "n1") }, &name("n1")).unwrap();
 }
 
 #[tokio::test]

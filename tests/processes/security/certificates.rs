@@ -36,6 +36,7 @@ async fn a_cluster_runs_on_certificates_of_openssl() {
         openssl.issue("node-n3", RSA_PKCS8, "/O=Example", "nodes-authority", "subjectAltName=DNS:n3.example.com");
         openssl.issue("client-root", RSA_PKCS1, "/CN=root", "clients-authority", "extendedKeyUsage=clientAuth");
     });
+    cluster.set_flags(&["--tls-allow-root-ca", "on"]);
     cluster.set_tls("require");
     cluster.use_tls();
     cluster.start_all().await;
@@ -46,12 +47,26 @@ async fn a_cluster_runs_on_certificates_of_openssl() {
         assert!(cluster.http(index).metric(EXPIRY).await > 0.0);
     }
     assert_eq!(Starling::of(&cluster).json(0, &["whoami"])["user"], "root");
-    let report = words(&Starling::of(&cluster).run(&["doctor"]).text());
-    assert!(report.contains("has the root `nodes-authority`: every certificate under it can pass for a"), "{report}");
-    for (index, warns) in [(1, 0.0), (2, 1.0)] {
-        let metrics = cluster.http(index).get("/metrics").await.text().to_string();
-        let problem = metrics.lines().find(|line| line.contains("root_ca_trusted"));
-        assert_eq!(problem.map_or(0.0, |line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()), warns);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_does_not_start_if_it_trusts_the_root_above_its_ca() {
+    let cluster = Cluster::builder(1).create();
+    let openssl = Openssl(cluster.certs().path().to_owned());
+    fs::remove_dir_all(&openssl.0).and_then(|()| fs::create_dir(&openssl.0)).unwrap();
+    blocking(|| {
+        openssl.root("nodes-authority", EC_SEC1);
+        openssl.issue("middle", EC_SEC1, "/CN=middle", "nodes-authority", AUTHORITY);
+        openssl.issue("node-n1", EC_SEC1, "/CN=n1", "middle", LEAF);
+        openssl.cat(&["node-n1.crt", "middle.crt"], "node-n1.crt");
+    });
+    // The Debian package runs `config` before it restarts a node.
+    for command in [&["config"][..], &[]] {
+        let refusal = words(&refused_start(&cluster, command));
+        assert!(
+            refusal.contains("has the root `nodes-authority`") && refusal.contains("tls_allow_root_ca"),
+            "{refusal}"
+        );
     }
 }
 

@@ -82,8 +82,6 @@ kinds! {
         "correct the files: the node loads them without a restart";
     OidcKeysUnavailable = "oidc_keys_unavailable", Security, Critical,
         "check the issuer, the network or proxy to it, and the `oidc_keys` settings: the node tries again every 5 s";
-    RootCaTrusted = "root_ca_trusted", Security, Warning,
-        "keep only the intermediate CA that signs the nodes in this file, on nodes and on clients";
     KeyRotationUnfinished = "key_rotation_unfinished", Security, Warning,
         "when all members are up, run `starling cluster gossip-key rotate` or `context-key rotate` again";
 }

@@ -13,11 +13,6 @@ use crate::support::security::{Security, rfc3339};
 pub fn problems(security: &Security, now: WallTime) -> Vec<Problem> {
     let Some(tls) = security.tls() else { return Vec::new() };
     let mut problems: Vec<Problem> = tls.certificates(now).iter().filter_map(|used| expiry(used, now)).collect();
-    problems.extend(tls.trusted_root().map(|CertificateInUse { file, name, .. }| {
-        let (file, name) = (file.display(), name.unwrap_or_default());
-        Kind::RootCaTrusted
-            .because(format!("{file} has the root `{name}`: every certificate under it can pass for a node"))
-    }));
     problems.extend(security.reload_error().map(|error| {
         let cause = format!("it cannot load its changed certificate files, and would not start with them: {error}");
         Kind::CertificateFilesUnusable.because(cause)
