@@ -72,6 +72,8 @@ pub type ExportedAccounts = (Accounts<Permission>, BTreeMap<UserName, Secret>);
 /// A change that an administrator asks for. The node hashes the passwords, and makes the tokens and keys.
 ///
 /// `RestoreUser` adds a user with a hash from a backup. If the user exists, the command changes nothing, unless `replaces` is set.
+///
+/// `AddUser` refuses the name of a removed user, whose certificates and JWTs would work again. `AddUserReusingName` accepts it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessCommand {
     AddUser { user: UserName, roles: BTreeSet<RoleName>, password: Option<Secret> },
@@ -87,6 +89,17 @@ pub enum AccessCommand {
     SwitchKey(KeyPurpose, Generation),
     RetireKeys(KeyPurpose),
     RestoreUser { user: UserName, roles: BTreeSet<RoleName>, password_hash: Option<Secret>, replaces: bool },
+    AddUserReusingName { user: UserName, roles: BTreeSet<RoleName>, password: Option<Secret> },
+}
+
+impl AccessCommand {
+    pub fn add_user(user: UserName, roles: BTreeSet<RoleName>, password: Option<Secret>, reuses_name: bool) -> Self {
+        if reuses_name {
+            AccessCommand::AddUserReusingName { user, roles, password }
+        } else {
+            AccessCommand::AddUser { user, roles, password }
+        }
+    }
 }
 
 /// Describes the command for the audit log, without secrets.
@@ -96,6 +109,10 @@ impl fmt::Display for AccessCommand {
             AccessCommand::AddUser { user, roles, password } => {
                 let password = if password.is_some() { " and a password" } else { "" };
                 write!(f, "add user {user} with {}{password}", listed("roles", roles))
+            }
+            AccessCommand::AddUserReusingName { user, roles, password } => {
+                let password = if password.is_some() { " and a password" } else { "" };
+                write!(f, "add user {user} with {}{password}, even if it was removed", listed("roles", roles))
             }
             AccessCommand::RemoveUser(user) => write!(f, "remove user {user}"),
             AccessCommand::SetPassword { user, password: Some(_) } => write!(f, "set the password of {user}"),

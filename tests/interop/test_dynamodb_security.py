@@ -140,7 +140,7 @@ def test_the_key_of_a_removed_user_is_refused_even_if_the_name_returns(cluster):
     key = add_user(cluster, "removed", "read:carts")
     cluster.run("user", "remove", "removed")
     wait_for(cluster, key, UNKNOWN)
-    add_user(cluster, "removed", "read:carts")
+    cluster.run("user", "add", "removed", "--role", "reader", "--reuse-name")
     assert error_of(client(cluster, key).list_tables) == UNKNOWN
 
 

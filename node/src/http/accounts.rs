@@ -43,6 +43,8 @@ struct NewUser {
     #[serde(default)]
     roles: Vec<String>,
     password: Option<String>,
+    #[serde(default)]
+    reuse_name: bool,
 }
 
 #[derive(Deserialize)]
@@ -78,10 +80,10 @@ pub async fn list<R: Serialize + for<'a> From<&'a Accounts<Permission>>>(State(a
 }
 
 pub async fn add_user(State(api): State<Arc<Api>>, Extension(who): Who, body: Body) -> Answer {
-    let NewUser { name, roles, password } =
+    let NewUser { name, roles, password, reuse_name } =
         receive(&api, body, r#"{"name":"alice","roles":["reader"],"password":"…"}"#).await?;
     let (user, roles, password) = (parse(&name)?, parse_all(&roles)?, password.map(Secret::new));
-    change(&api, who, AccessCommand::AddUser { user, roles, password }).await.map(created)
+    change(&api, who, AccessCommand::add_user(user, roles, password, reuse_name)).await.map(created)
 }
 
 pub async fn remove_user(State(api): State<Arc<Api>>, Extension(who): Who, uri: Uri) -> Answer {

@@ -154,6 +154,10 @@ pub fn request() -> AccessRequest {
     AccessRequest::AddUser { user: alice(), roles: roles(), password: Some(secret()) }
 }
 
+pub fn add_user_reusing_name() -> AccessCommand {
+    AccessCommand::AddUserReusingName { user: alice(), roles: roles(), password: Some(secret()) }
+}
+
 pub fn restore_user() -> AccessCommand {
     AccessCommand::RestoreUser { user: alice(), roles: roles(), password_hash: Some(secret()), replaces: true }
 }

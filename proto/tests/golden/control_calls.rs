@@ -78,6 +78,7 @@ fn the_control_calls_have_not_changed() {
     });
     table.heading("AccessCommand");
     table.row("RestoreUser", &access::restore_user());
+    table.row("AddUserReusingName", &access::add_user_reusing_name());
     table.heading("OverwriteError");
     every!(table, OverwriteError {
         Denied => OverwriteError::Denied(Denied { kind: DeniedKind::Forbidden, message: text() }),
@@ -105,7 +106,10 @@ fn size_calls(calls: &mut Examples) {
     calls.add(&call::open_cut(vec![bucket()], Some(cut.id)), &Ok(opened));
     calls.add(&call::confirm_cut(vec![bucket()], cut, true), &Ok(false));
     calls.add(&call::last_cut(), &cut);
+    let name = starling_core::transaction::SavedName { home: "a".into(), verdict: "b".into(), until: WallTime(9) };
+    calls.add(&call::restore_names(vec![name]), &Ok(()));
     calls.add(&call::lacks_bucket(bucket()), &true);
+    calls.add(&call::prepare_overwriting(bucket()), &Ok(()));
 }
 
 fn index_calls(calls: &mut Examples) {

@@ -8,7 +8,8 @@ use std::{fs, io};
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use starling_client::{ClientTls, ControlClient, Login, Secret};
-use starling_proto::access::{AccessRequest, LoginMethod};
+use starling_proto::access::{AccessCommand, AccessRequest, LoginMethod};
+use starling_proto::control::call;
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::network::{BoxedStream, Network};
 use starling_security::CERTIFICATE_LIFETIME;
@@ -259,10 +260,11 @@ async fn a_new_user_with_the_name_of_a_removed_one_inherits_neither_its_connecti
         open.push(cluster.log_in(1, tls).await.unwrap());
     }
     cluster.change_access(AccessRequest::RemoveUser("alice".parse().unwrap())).await;
-    cluster.add_user("alice", &["read:carts"], Some(PASSWORD)).await;
+    let roles = [Cluster::role_of("alice")].into();
+    let add = AccessCommand::add_user("alice".parse().unwrap(), roles, Some(Secret::new(PASSWORD)), true);
+    cluster.control(1).await.unwrap().ask_access(call::change_access(add), WITHIN).await.unwrap();
     refusal_of(&cluster, &token).await;
-    // The old token and password logins have ended. The certificate is not checked here: it names only the user, so it
-    // is valid for the new alice too.
+    // The old token and password logins have ended. Whoever reuses a name accepts its old certificates.
     for connection in &open[..2] {
         assert_eq!(reads(connection).await, Err(DeniedKind::Unauthenticated));
     }

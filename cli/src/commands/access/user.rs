@@ -86,6 +86,9 @@ struct AddArgs {
     /// Read the password from this file
     #[arg(long, value_name = "FILE")]
     new_password_file: Option<PathBuf>,
+    /// Accept the name of a removed user, whose unexpired certificates and JWTs then work again
+    #[arg(long)]
+    reuse_name: bool,
 }
 
 #[derive(Debug, Args)]
@@ -115,11 +118,11 @@ pub async fn run(args: UserArgs, global: &Global, out: &Out) -> Result<ExitCode,
             out.print(&UsersReport::from(&accounts(global, LIMIT).await?))?;
             return Ok(ExitCode::SUCCESS);
         }
-        UserCommand::Add(AddArgs { name: user, roles, password, new_password_file: file }) => {
+        UserCommand::Add(AddArgs { name: user, roles, password, new_password_file: file, reuse_name }) => {
             let password = (password || file.is_some()).then(|| new_password(&user, file)).transpose()?;
             let next = after_adding(&user, &roles, password.is_some(), certs_dir(global)?.as_deref());
             let text = (format!("added the user {user}"), Some(next));
-            (text, AccessCommand::AddUser { user, roles: roles.into_iter().collect(), password })
+            (text, AccessCommand::add_user(user, roles.into_iter().collect(), password, reuse_name))
         }
         UserCommand::Remove { user } => ((format!("removed the user {user}"), None), AccessCommand::RemoveUser(user)),
         UserCommand::Password(PasswordArgs { user, new_password_file, remove }) => {
@@ -161,8 +164,7 @@ fn after_adding(user: &UserName, roles: &[RoleName], has_password: bool, certs_d
         ([], _) => format!("`starling user grant {user} ROLE` gives permissions; `starling role list` shows the roles"),
         (_, true) => format!("`starling whoami --user {user}` tries the password"),
         (_, false) => format!(
-            "any valid certificate for the name {user} works from now on, also an old one. For a new login, use \
-             `starling certs client {user}{certs_dir}`, `starling token create {user} --lifetime 30d` or \
+            "for a login, use `starling certs client {user}{certs_dir}`, `starling token create {user} --lifetime 30d` or \
              `starling user password {user}`"
         ),
     }

@@ -104,6 +104,11 @@ impl TlsState {
         let change = |change| self.change(change, time);
         match request {
             AccessCommand::AddUser { user, roles, password } => {
+                let password_hash = self.hash(password).await?;
+                self.check_not_removed(&user)?;
+                change(AccessChange::AddUser { user, roles, password_hash })?;
+            }
+            AccessCommand::AddUserReusingName { user, roles, password } => {
                 change(AccessChange::AddUser { user, roles, password_hash: self.hash(password).await? })?;
             }
             AccessCommand::SetPassword { user, password } => {
@@ -141,6 +146,17 @@ impl TlsState {
             Some(password) => self.parts.passwords.hash(password).await.map(Some),
             None => Ok(None),
         }
+    }
+
+    /// A certificate or a JWT has only the name of its user, so it is valid for any later user of that name.
+    fn check_not_removed(&self, user: &UserName) -> Result<(), AccessError> {
+        if !self.parts.store.current().state.access.was_removed(user) {
+            return Ok(());
+        }
+        Err(AccessError::Invalid(format!(
+            "a user `{user}` was removed, and its certificates and JWTs would work again: choose another name. If they have \
+             expired or may work again, pass --reuse-name, or `\"reuse_name\": true` over HTTP"
+        )))
     }
 
     fn create_token(

@@ -62,6 +62,24 @@ async fn a_user_has_the_rights_of_its_roles_until_they_are_revoked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_certificate_of_a_removed_user_works_again_only_if_the_name_is_reused_on_purpose() {
+    let cluster = Cluster::start_secure(1).await;
+    let root = Starling::of(&cluster);
+    let whoami = ["whoami", "--user", "alice"];
+    cluster.add_user("alice", &[], None).await;
+    cluster.tls_of("alice");
+    root.json(0, &whoami);
+    root.json(0, &["user", "remove", "alice"]);
+
+    let refused = root.run(&["user", "add", "alice", "--role", "admin"]);
+    assert!(refused.code != Some(0) && refused.stderr.contains("--reuse-name"), "{}", refused.stderr);
+    root.error(7, &whoami);
+
+    root.json(0, &["user", "add", "alice", "--reuse-name"]);
+    root.json(0, &whoami);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_token_is_shown_once_and_works_until_it_is_revoked() {
     let cluster = Cluster::start_secure(3).await;
     let root = Starling::of(&cluster);

@@ -52,6 +52,8 @@ async fn an_admin_manages_a_user_from_its_role_to_its_removal() {
     session.get("/v1/whoami").await.expect(401);
     done(&mut root, &format!("DELETE {user}")).await;
     assert_eq!(root.send("DELETE", user, &[], "").await.expect(404).header("X-Starling-Error"), "not_found");
+    root.send("POST", "/v1/users", &[], &json!({ "name": name }).to_string()).await.expect_saying(400, "reuse_name");
+    ask(&mut root, "POST /v1/users", json!({ "name": name, "reuse_name": true }), 201).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
