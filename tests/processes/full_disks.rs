@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use starling_core::change::Change;
-use starling_tests::{Cluster, Http, PATIENT_NODES, SmallDisk, eventually, level};
+use starling_tests::{Cluster, Http, PATIENT_NODES, SmallDisk, Starling, eventually, level, text};
 
 const MIB: usize = 1 << 20;
 const DISK: usize = 72 * MIB;
@@ -113,6 +113,30 @@ async fn a_node_that_starts_on_a_disk_full_of_expired_values_frees_it() {
     cluster.restart(1).await;
     wait_until_smaller(&cluster, 1, ROOM / 8).await;
     Writer::new(&cluster, "never").write_up_to(10).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_that_would_fill_a_disk_is_committed_only_on_request() {
+    let mut cluster = Cluster::builder(2).members(1).start().await;
+    cluster.patient_client().await.bucket("files").unwrap().put("k", "v").await.unwrap();
+    cluster.stop(2);
+    cluster.set_flags(&["--disk-reserve", "1000TiB"]);
+    cluster.launch(2);
+    let starling = Starling::of(&cluster);
+    eventually("the plan has the disk space of n2", || async {
+        starling.run(&["cluster", "unstage"]);
+        let plan = starling.run(&["cluster", "join", "n2"]).text();
+        if plan.contains("n2 would receive") { Ok(()) } else { Err(plan) }
+    })
+    .await;
+
+    for command in [&["cluster", "commit", "-y"][..], &["cluster", "apply", "n1,n2", "-y"]] {
+        let refusal = starling.error(1, command);
+        assert!(text(&refusal["message"]).contains("has room for only"), "{refusal}");
+        assert!(text(&refusal["hint"]).contains("--allow-full-disk"), "{refusal}");
+    }
+    starling.json(0, &["cluster", "join", "n2"]);
+    assert_eq!(starling.json(0, &["cluster", "commit", "--allow-full-disk"])["version"], 2);
 }
 
 /// Each zone gets a second node, which takes over half of its data.

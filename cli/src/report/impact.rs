@@ -38,6 +38,9 @@ pub struct Impact {
     pub warnings: Vec<String>,
     /// Zones that will get a copy of every key, although they have fewer members than other zones.
     pub small_zones: Vec<SmallZone>,
+    /// The warnings about members that lack the disk space for their copies.
+    #[serde(skip)]
+    pub full_disks: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
@@ -115,6 +118,7 @@ impl Impact {
             estimate_ms: facts.time_for(&members).map(millis),
             warnings: warnings(plan, &facts, &members),
             small_zones: small_zones(after),
+            full_disks: full_disks(&facts, &members),
             members,
         }
     }
@@ -174,6 +178,7 @@ struct Facts {
     bytes_per_replica: Option<f64>,
     /// The rate at which each node expects to copy, in bytes per second.
     rates: BTreeMap<NodeId, u64>,
+    /// The free bytes above each node's reserve.
     free: BTreeMap<NodeId, u64>,
     silent: BTreeSet<NodeId>,
 }
@@ -192,7 +197,7 @@ impl Facts {
                 replicas += moves.status.partitions;
             }
             rates.insert(peer.node, moves.transfers.most_bytes_a_second);
-            free.extend(moves.status.disk_free_bytes.map(|bytes| (peer.node, bytes)));
+            free.extend(moves.status.usable_disk_bytes().map(|bytes| (peer.node, bytes)));
         }
         Facts { bytes_per_replica: (replicas > 0).then(|| used as f64 / replicas as f64), rates, free, silent }
     }
@@ -247,13 +252,7 @@ fn warnings(plan: &Plan, facts: &Facts, members: &[MemberImpact]) -> Vec<String>
     if has_several_zones(&plan.before) || has_several_zones(after) {
         warnings.extend(majority_zones(after));
     }
-    for member in members.iter().filter(|member| member.gains > 0) {
-        if let (Some(bytes), Some(free)) = (member.bytes, facts.free.get(&member.id))
-            && bytes > *free
-        {
-            warnings.push(format!("{} takes in about {} and has {} free", member.node, size(bytes), size(*free)));
-        }
-    }
+    warnings.extend(full_disks(facts, members));
     for change in &plan.changes {
         if let Change::Bucket { bucket, .. } = change {
             warnings.push(format!("copies that bucket {bucket} gains or loses by its rules are not counted here"));
@@ -264,6 +263,16 @@ fn warnings(plan: &Plan, facts: &Facts, members: &[MemberImpact]) -> Vec<String>
         }
     }
     warnings
+}
+
+/// The partitions that a member gives away make no room, because it keeps them until the change has ended.
+fn full_disks(facts: &Facts, members: &[MemberImpact]) -> Vec<String> {
+    let shortage = |member: &MemberImpact| {
+        let free = *facts.free.get(&member.id)?;
+        let bytes = member.bytes.filter(|bytes| *bytes > free)?;
+        Some(format!("{} would receive about {}, but has room for only {}", member.node, size(bytes), size(free)))
+    };
+    members.iter().filter_map(shortage).collect()
 }
 
 /// Warns of partitions without any copy on a living member.

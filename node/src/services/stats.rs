@@ -10,8 +10,8 @@ use starling_core::layout::Layout;
 use starling_gossip::{Peer, Standing};
 use starling_proto::conditions::{ChaosMode, NodeConditions};
 use starling_proto::control::{
-    ClusterView, HintBacklog, HintsFor, INDEX_BUILDS, InjectedFaults, NodeMetrics, NodeStatus, PeerProbe, PeerView,
-    ProcessUsage, TABLE_ENTRIES, Usage,
+    ClusterView, DISK_RESERVE, HintBacklog, HintsFor, INDEX_BUILDS, InjectedFaults, NodeMetrics, NodeStatus, PeerProbe,
+    PeerView, ProcessUsage, TABLE_ENTRIES, Usage,
 };
 use starling_proto::hello::{HelloError, HelloRefused};
 use starling_proto::{build_id, problems};
@@ -88,6 +88,7 @@ impl Stats {
         counters.extend(self.security.conditions().counters());
         counters.extend(problems::counters(self.health.problems().iter().map(|found| found.kind.declaration().name)));
         counters.extend(self.cluster.jobs.backlogs().into_iter().flat_map(|(job, backlog)| backlog.counters(job)));
+        counters.insert(DISK_RESERVE.to_owned(), self.cluster.store.disk_space().reserve());
         let builds = self.indexes.running_builds() as u64;
         counters.extend((builds > 0).then(|| (INDEX_BUILDS.to_owned(), builds)));
         let tables = self.cluster.store.catalog().table_names() as u64;

@@ -14,6 +14,8 @@ pub const INDEX_BUILDS: &str = "index_builds";
 /// The name in [`NodeStatus::counters`] for the number of entries in the node's copy of the catalog of tables. It is absent
 /// if there are none.
 pub const TABLE_ENTRIES: &str = "table_entries";
+/// The name in [`NodeStatus::counters`] for the free bytes below which the node refuses new values. It is absent before 0.2.
+pub const DISK_RESERVE: &str = "disk_reserve_bytes";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
@@ -37,6 +39,14 @@ pub struct NodeStatus {
     pub connected: Vec<NodeId>,
     /// Counters since the start, by name.
     pub counters: BTreeMap<String, u64>,
+}
+
+impl NodeStatus {
+    /// How many more bytes the node can store before it refuses new values.
+    pub fn usable_disk_bytes(&self) -> Option<u64> {
+        let reserve = self.counters.get(DISK_RESERVE).copied().unwrap_or(0);
+        Some(self.disk_free_bytes?.saturating_sub(reserve))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -115,6 +115,9 @@ pub struct CommitArgs {
     /// Commit even if the plan removes every member that has a copy of some partition
     #[arg(long)]
     accept_data_loss: bool,
+    /// Commit even if a node seems to lack the disk space for the data that it receives
+    #[arg(long)]
+    allow_full_disk: bool,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -226,8 +229,11 @@ pub async fn run_commit(args: CommitArgs, global: &Global, out: &Out) -> Result<
              if their disks are gone, pass --accept-data-loss",
         ));
     }
+    let report = report(&session, &plan).await;
+    if !args.allow_full_disk {
+        check_disk_space(&report, Kind::Refused)?;
+    }
     if !out.is_json() {
-        let report = report(&session, &plan).await;
         if args.plan.is_none() && !args.yes && io::stdin().is_terminal() {
             out.print(&report)?;
             out.confirm("\nCommit this plan?", "nothing was committed; the changes are still staged")?;
@@ -252,6 +258,15 @@ pub async fn run_commit(args: CommitArgs, global: &Global, out: &Out) -> Result<
         settled: args.wait.limit().is_some(),
         took_ms: millis(began.elapsed()),
     })
+}
+
+/// Fails with `kind` if the plan would fill a disk. A full node refuses writes, and the change cannot end.
+pub fn check_disk_space(report: &PlanReport, kind: Kind) -> Result<(), Failure> {
+    let Some(shortage) = report.impact.full_disks.first() else { return Ok(()) };
+    Err(Failure::new(kind, format!("nothing was committed, because {shortage}")).hint(
+        "make room on that node, or add more nodes. The estimate includes data that is not compacted yet; if it is too \
+         high, pass --allow-full-disk",
+    ))
 }
 
 fn leavers(plan: &Plan) -> BTreeSet<NodeId> {

@@ -64,6 +64,9 @@ pub struct ApplyArgs {
     /// Do not ask for confirmation, even on a terminal
     #[arg(long, short)]
     yes: bool,
+    /// Commit even if a node seems to lack the disk space for the data that it receives
+    #[arg(long)]
+    allow_full_disk: bool,
     /// The longest wait for nodes that do not run
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
     within: Duration,
@@ -174,6 +177,12 @@ impl Apply<'_> {
         // Clear the spinner, which would overwrite the plan.
         self.progress = Progress::new(self.out);
         let report = changes::report(session, &plan).await;
+        // `Kind::Failed` ends the command at once, while a refusal would be repeated.
+        if !self.args.allow_full_disk
+            && let Err(full) = changes::check_disk_space(&report, Kind::Failed)
+        {
+            return session.control.unstage(STATUS_LIMIT).await.map_err(failed).and(Err(full));
+        }
         if self.args.yes || !self.out.can_ask() {
             report.impact.warnings.iter().for_each(|warning| self.out.warn(warning));
         } else {
