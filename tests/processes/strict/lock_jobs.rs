@@ -67,7 +67,7 @@ async fn children_clean_up_under_the_lock_after_their_script_has_ended() {
     for (script, signal, code) in [
         ("sh worker; true", Some(Signal::TERM), 143),
         ("setsid sh worker; true", Some(Signal::TERM), 143),
-        ("setsid sh worker & until [ -e pid ]; do sleep 0.05; done", None, 0),
+        ("setsid sh worker & until [ -e pid ]; do sleep 0.05; done", None, 1),
     ] {
         let (_cluster, cli) = Cli::with_nodes(1).await;
         let holder = Process(lock_run(&cli, "job --duration 1h --grace 1h", script).spawn().unwrap());
@@ -127,10 +127,19 @@ async fn a_child_that_ignores_an_interrupt_or_a_hangup_gets_sigterm() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_child_that_outlives_the_command_is_reported() {
+async fn a_child_that_has_to_be_stopped_fails_the_run_unless_that_is_meant() {
     let (_cluster, cli) = Cli::with_nodes(1).await;
-    let notes = cli.0.run(&["lock", "run", "job", "--", "sh", "-c", "sleep 300 &"]).stderr;
-    assert!(notes.contains("1 of the job's processes outlived the command"), "{notes}");
+    let run = |flag, script| cli.0.run(&["lock", "run", "job", flag, "--", "sh", "-c", script]);
+    for (flag, script, code) in
+        [("--grace=1h", "sleep 300 &", 1), ("--grace=0s", "sleep 300 &", 1), ("--grace=1h", "sleep 300 & exit 42", 42)]
+    {
+        let ran = run(flag, script);
+        assert_eq!(ran.code, Some(code), "{flag} {script}");
+        assert!(ran.stderr.contains("1 of the job's processes outlived the command"), "{}", ran.stderr);
+        cli.json(3, "lock show job");
+    }
+    assert_eq!(run("--grace=0s", "true & wait").code, Some(0));
+    assert_eq!(run("--stop-leftovers", "sleep 300 &").code, Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]

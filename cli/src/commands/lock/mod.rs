@@ -46,7 +46,7 @@ Examples:
 
 The command gets the fencing token in STARLING_LOCK_TOKEN, and can use the terminal. Its exit code is passed on. The job is the \
 command with all its descendants, including daemons. Signals are forwarded to the job. When the command ends, the rest of the \
-job is stopped, and then the lock is released.
+job is stopped, and then the lock is released. If processes had to be stopped, the exit code is 1 instead of 0.
 
 If renewals fail or this process is paused, the job gets SIGTERM after 75% of the duration, and SIGKILL after 90%. The exit \
 code is then 9. The job is also killed if this process is killed.";
@@ -69,6 +69,9 @@ enum LockCommand {
         /// How long children may clean up after the command has ended, from 0s to 1h
         #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
         grace: Duration,
+        /// Exit with 0 even if processes outlive the command and have to be stopped
+        #[arg(long)]
+        stop_leftovers: bool,
         /// The command and its arguments
         #[arg(last = true, required = true)]
         command: Vec<OsString>,
@@ -135,12 +138,12 @@ impl LockArgs {
 
 pub async fn run(args: LockArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let (lock, done, token) = match args.command {
-        LockCommand::Run { acquire, grace, command } => {
+        LockCommand::Run { acquire, grace, stop_leftovers, command } => {
             if grace > MAX_GRACE {
                 return Err(Failure::usage("--grace can be at most 1h"));
             }
             let guard = acquire.guard(global).await?;
-            return supervisor::run(&Job { command, grace }, guard, acquire.duration, out).await;
+            return supervisor::run(&Job { command, grace, stop_leftovers }, guard, acquire.duration, out).await;
         }
         LockCommand::Show(lock) => return show(lock, global, out).await,
         LockCommand::Acquire(acquire) => {

@@ -37,6 +37,8 @@ pub struct Job {
     pub command: Vec<OsString>,
     /// How long other processes of the job may outlive the command.
     pub grace: Duration,
+    /// The user expects that processes outlive the command, and are stopped.
+    pub stop_leftovers: bool,
 }
 
 pub async fn run(job: &Job, guard: LockGuard, duration: Duration, out: &Out) -> Result<ExitCode, Failure> {
@@ -50,10 +52,17 @@ pub async fn run(job: &Job, guard: LockGuard, duration: Duration, out: &Out) -> 
     let released = guard.release().await;
     let status = match cause {
         Cause::Exited { status, leftovers } => {
-            if leftovers > 0 {
-                out.warn(format!("{leftovers} of the job's processes outlived the command, and had to be stopped; in a script, `wait` lets them finish"));
+            let status = ExitStatus::from_raw(status);
+            if leftovers > 0 && !job.stop_leftovers {
+                let message = format!("{leftovers} of the job's processes outlived the command, and had to be stopped");
+                if status.success() {
+                    return Err(Failure::failed(message).hint(
+                        "end the script with `wait` to let them finish; if they are meant to be stopped, pass --stop-leftovers",
+                    ));
+                }
+                out.warn(message);
             }
-            ExitStatus::from_raw(status)
+            status
         }
         Cause::LostBeforeStart => return Err(lost("not started")),
         Cause::Lost => return Err(lost("stopped")),

@@ -47,7 +47,7 @@ pub struct Outcome {
 
 #[derive(Serialize, Deserialize)]
 pub enum Cause {
-    /// The command ended with this wait status. `leftovers` counts the processes that got SIGTERM for outliving it.
+    /// The command ended with this wait status. `leftovers` counts the processes that were stopped for outliving it.
     Exited {
         status: i32,
         leftovers: usize,
@@ -96,7 +96,10 @@ fn run(command: &mut Command, job: &Descendants, mut schedule: Schedule, socket:
         let now = boot_time();
         let timeout = match schedule.step(now) {
             _ if has_ended => break,
-            Step::Kill => break,
+            Step::Kill => {
+                leftovers = leftovers.max(job.list().len());
+                break;
+            }
             Step::Terminate => {
                 leftovers = job.list().len();
                 signal(job, Signal::TERM, None);
