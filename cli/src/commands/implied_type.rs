@@ -98,7 +98,11 @@ pub async fn resolve(
         return Ok(bucket.bucket_type());
     };
     let [only] = mistake.meant.as_slice() else { return Err(mistake.failure()) };
-    out.note(format!("using `--type {}`, the only type of {} that has keys", only.bucket_type(), only.as_str()));
+    out.note(format!(
+        "using `--type {}`, because no other bucket named {} has keys",
+        only.bucket_type(),
+        only.as_str()
+    ));
     Ok(only.bucket_type())
 }
 
@@ -139,7 +143,13 @@ impl Mistake {
     fn failure(&self) -> Failure {
         let (name, implied) = (self.empty.as_str(), self.empty.bucket_type());
         let flags: Vec<String> = self.meant.iter().map(|other| format!("`--type {}`", other.bucket_type())).collect();
-        Failure::failed(format!("nothing was done: {name} has keys, but none of the type `{implied}`"))
-            .hint(format!("use {} for these keys, or `--type {implied}` for a separate bucket", flags.join(" or ")))
+        let message = format!(
+            "nothing was done: the bucket {name} of type `{implied}` is empty, but a bucket of another type has the same \
+             name and has keys"
+        );
+        Failure::failed(message).hint(format!(
+            "pass {} to use the existing keys, or `--type {implied}` to use the empty bucket",
+            flags.join(" or ")
+        ))
     }
 }

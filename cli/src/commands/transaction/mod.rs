@@ -77,7 +77,7 @@ pub async fn run(args: TransactArgs, global: &Global, out: &Out) -> Result<ExitC
     if args.request.is_none() {
         let checked = implied_type::check(implied, STRICT_TYPES, global, &session).await;
         checked.map_err(|failure| match args.file {
-            Some(_) => failure.hint(r#"give the action a "type": "ordered-strict", or "strict" for a separate bucket"#),
+            Some(_) => failure.hint(r#"give the action "type": "ordered-strict" to use the existing keys, or "strict" to use the empty bucket"#),
             None => failure,
         })?;
     }
