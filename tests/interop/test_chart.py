@@ -150,7 +150,7 @@ def test_the_address_of_a_link_starts_a_new_job_and_changes_no_pod():
 
 @needs_helm
 def test_a_link_accepts_gaps_only_if_the_values_say_so():
-    for value, flag in [("plainOnly", "--plain-only"), ("ownSettings", "--own-settings")]:
+    for value, flag in [("plainOnly", "--plain-only"), ("ownSettings", "--own-settings"), ("merge", "--merge")]:
         strict, lenient = (render(f"{SECURE[2]},{LINK}{more}") for more in ["", f",regions.{value}=true"])
         assert flag not in json.dumps(link_jobs(strict))
         assert flag in json.dumps(link_jobs(lenient))

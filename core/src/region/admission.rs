@@ -55,28 +55,50 @@ impl LinkCheck {
         if self.adds_buckets && is_incomplete {
             return Err(self.silent.first().cloned().map_or(LinkError::IncompleteMesh, LinkError::Silent));
         }
-        let is_added = |bucket: &BucketName| !own.profile.buckets.include(bucket);
-        // A region between these two forwards only the buckets that it has linked itself.
-        let is_joined = |bucket: &BucketName| {
-            !are_linked(own, other) && !self.mesh_of(own, Some(bucket)).contains_key(&origin(other))
-        };
         let used: BTreeSet<&BucketName> = self.regions().flat_map(|region| &region.used).collect();
-        used.into_iter().filter(|it| is_joined(it) || is_added(it)).try_for_each(|bucket| self.check_bucket(bucket))?;
-        let brings_keys = self.adds_buckets || other.used.iter().any(is_joined);
+        let mut affected = used.into_iter().filter(|bucket| self.is_joined(bucket) || self.is_added(bucket));
+        affected.try_for_each(|bucket| self.check_bucket(bucket))?;
+        let brings_keys = self.adds_buckets || other.used.iter().any(|bucket| self.is_joined(bucket));
         if let Some(region) = self.silent.first().filter(|_| brings_keys) {
             return Err(LinkError::Silent(region.clone()));
         }
         let fills = self.regions().map(|source| {
-            let is_new = |bucket: &BucketName| origin(source) == origin(other) && is_joined(bucket);
-            let lacking = source.used.difference(&own.used).filter(|bucket| is_new(bucket) || is_added(bucket));
+            let lacking = source.used.difference(&own.used).filter(|bucket| self.is_new_source(source, bucket));
             (origin(source), lacking.cloned().collect::<BTreeSet<_>>())
         });
         Ok(fills.filter(|(_, buckets)| !buckets.is_empty()).collect())
     }
 
+    /// Finds a bucket that has keys here, and would get further keys from another region.
+    ///
+    /// A fill cannot protect the readers of such a bucket. Both regions would refuse the bucket and wait for each other,
+    /// although clients may be using it.
+    pub fn merged_bucket(&self) -> Option<&BucketName> {
+        let mut sources = self.regions().filter(|source| origin(source) != origin(&self.own));
+        sources.find_map(|source| {
+            source.used.intersection(&self.own.used).find(|bucket| self.is_new_source(source, bucket))
+        })
+    }
+
     /// The buckets in which this region will hold copies.
     pub fn copied(&self) -> BTreeSet<BucketName> {
         self.regions().flat_map(|region| &region.restored & &region.used).collect()
+    }
+
+    /// Whether this region gets the keys that `source` has in `bucket` only because of the request.
+    fn is_new_source(&self, source: &Inventory, bucket: &BucketName) -> bool {
+        self.is_added(bucket) || (origin(source) == origin(&self.other) && self.is_joined(bucket))
+    }
+
+    /// Whether this region has not linked the bucket before.
+    fn is_added(&self, bucket: &BucketName) -> bool {
+        !self.own.profile.buckets.include(bucket)
+    }
+
+    /// Whether the bucket does not reach the other region yet. A region between these two forwards only the buckets that
+    /// it has linked itself.
+    fn is_joined(&self, bucket: &BucketName) -> bool {
+        !are_linked(&self.own, &self.other) && !self.mesh_of(&self.own, Some(bucket)).contains_key(&origin(&self.other))
     }
 
     fn check_bucket(&self, bucket: &BucketName) -> Result<(), LinkError> {

@@ -17,12 +17,14 @@ use crate::settings::Settings;
 const MAX_NAMED: usize = 50;
 
 crate::options! {
-    /// The gaps that an operator accepts.
+    /// What an operator accepts of a link.
     pub struct LinkOptions {
         /// Tables, strict buckets and locks may stay in their region.
         optional 1 => pub plain_only: bool,
         /// Each region may have its own TTLs and indexes.
         optional 2 => pub own_settings: bool,
+        /// A bucket may have keys in several regions. Each region then serves the bucket before the other keys have arrived.
+        optional 3 => pub merge: bool,
     }
 }
 
@@ -49,7 +51,11 @@ pub struct LinkGaps {
 }
 
 impl LinkOptions {
-    pub const ALL_GAPS: LinkOptions = LinkOptions { plain_only: true, own_settings: true };
+    pub const ALL_GAPS: LinkOptions = LinkOptions { plain_only: true, own_settings: true, merge: false };
+
+    pub fn accept_all_gaps(&self) -> bool {
+        self.plain_only && self.own_settings
+    }
 }
 
 impl Unreplicated {
@@ -103,8 +109,8 @@ impl LinkGaps {
         let mut reasons = Vec::new();
         if !self.left_out.is_empty() && !options.plain_only {
             reasons.push(format!(
-                "links do not copy {}: pass --plain-only if only the plain buckets, counters, sets and maps are meant \
-                 (a dropped bucket counts until tombstone GC has removed its keys)",
+                "links do not copy {}: use narrower --bucket patterns, or pass --plain-only to link only plain buckets, \
+                 counters, sets and maps (this list includes a dropped bucket until tombstone GC has removed its keys)",
                 self.left_out.join(", ")
             ));
         }
@@ -119,7 +125,7 @@ impl LinkGaps {
 
     /// Like [`LinkGaps::refusal`], for regions that could not be checked. They may have gaps of both kinds.
     pub fn doubt(&self, options: &LinkOptions) -> Option<String> {
-        let reason = self.unchecked.first().filter(|_| *options != LinkOptions::ALL_GAPS)?;
+        let reason = self.unchecked.first().filter(|_| !options.accept_all_gaps())?;
         Some(format!("{reason}; --plain-only together with --own-settings skips this check"))
     }
 }

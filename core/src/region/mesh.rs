@@ -148,6 +148,12 @@ pub enum LinkError {
          the originals: run `starling region link` for this region again in the other regions, and then here", .0.label()
     )]
     Unchecked(BucketName),
+    #[error(
+        "the bucket {} has keys or tombstones both here and in another region, so reads would miss the other region's keys \
+         until the link has copied them: link an empty cluster, or pass --merge to combine the keys and accept such reads",
+        .0.label()
+    )]
+    Merged(BucketName),
 }
 
 impl RegionId {
@@ -166,6 +172,11 @@ impl Mesh {
     /// The link that still has to fill this bucket.
     pub fn filler_of(&self, bucket: &BucketName) -> Option<&RegionName> {
         self.links.iter().find(|(_, link)| link.filling.contains(bucket)).map(|(name, _)| name)
+    }
+
+    /// Whether the bucket is linked, or was linked with a region that has been unlinked since.
+    pub fn has_ever_linked(&self, bucket: &BucketName) -> bool {
+        self.buckets.include(bucket) || self.former.values().any(|buckets| buckets.include(bucket))
     }
 
     /// The buckets that are or were replicated with the region of this origin.

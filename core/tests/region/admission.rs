@@ -129,3 +129,14 @@ fn a_bucket_that_the_region_in_between_does_not_forward_is_checked_and_filled() 
     assert_eq!(admit(&[&linking(with_copies(1, "a"), &[3]), &other, &between]), Err(LinkError::Restored(bucket("a"))));
     assert_eq!(admit(&[&linking(region(1, ""), &[3]), &other, &between]), Ok(fills(2, "a")));
 }
+
+#[test]
+fn only_keys_that_have_not_met_before_are_a_merge() {
+    let merged = |regions: &[&Inventory]| check(regions).merged_bucket().cloned();
+    assert_eq!(merged(&[&region(1, "a b"), &region(2, "b c")]), Some(bucket("b")));
+    assert_eq!(merged(&[&region(1, "a"), &region(2, "b")]), None);
+    let own = linking(region(1, "a b"), &[3]);
+    let other = linking(region(2, "a"), &[3]);
+    assert_eq!(merged(&[&own, &other, &linking(region(3, "a"), &[1, 2])]), None, "region 3 forwards the keys");
+    assert_eq!(merged(&[&own, &other, &linking(region(3, "a b"), &[1, 2])]), Some(bucket("b")), "b is added");
+}

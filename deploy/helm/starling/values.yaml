@@ -69,6 +69,7 @@ regions:
   buckets: [] # Names or patterns, such as [carts*]. Use the same list in all regions, and only add to it.
   plainOnly: false # Link although tables, strict buckets or locks match `buckets`. Links do not copy them.
   ownSettings: false # Link although a bucket's TTL or indexes differ between the regions.
+  merge: false # Link although a bucket already has keys in several regions. Reads miss keys until the link has copied them.
   # The other regions, such as `us: { address: "us.example.com:7401" }`. An empty address only prepares the link.
   links: {}
   # The Service through which the other regions connect. Any type but ClusterIP needs TLS.

@@ -21,8 +21,8 @@ use starling_proto::data::{PutOptions, PutReplyOptions};
 use starling_proto::hello::Features;
 use starling_proto::peer::{PeerServiceRequest as Request, PeerServiceResponse as Response};
 use starling_proto::region::{
-    Directions, Heartbeat, Inspect, LinkStatus, LinkStatusOptions, Packed, RegionError, RegionsStatus, Shipment,
-    TailKey, TailPage, TailRequest, Terms, UploadId, UploadPart,
+    Directions, Heartbeat, Inspect, LinkStatus, LinkStatusOptions, MarkOptions, Packed, RegionError, RegionsStatus,
+    Shipment, TailKey, TailPage, TailRequest, Terms, UploadId, UploadPart,
 };
 
 use crate::control_calls::Examples;
@@ -66,7 +66,7 @@ pub fn add_link_calls(calls: &mut Examples) {
     calls.add(&call::drain_links(bucket(), Directions::Both), &Ok(Some("a".to_owned())));
     calls.add(&call::drain_member(ID, Epoch(2)), &Some("a".to_owned()));
     calls.add(&call::link_drain(ID), &Ok(Some("a".to_owned())));
-    calls.add(&call::link_copied(ID, vec![bucket()]), &Ok(()));
+    calls.add(&call::link_copied(ID, vec![bucket()], MarkOptions::default()), &Ok(()));
     let upload = UploadId { sender: NodeId(3), priority: Priority::Awaited, length: 9, checksum: 7 };
     calls.add(&call::link_upload(ID, UploadPart { upload, offset: 2, bytes: bytes("zstd") }), &Ok(6));
     calls.add(&call::link_ship_upload(ID, shipment, upload), &Ok(vec![Ok(())]));
@@ -115,9 +115,12 @@ pub fn add_control_parts(table: &mut Table) {
     table.heading("regions: LinkStatusOptions");
     table.row("handing_off", &LinkStatusOptions { handing_off: vec!["n4".parse().unwrap()], ..Default::default() });
     table.row("left_out", &LinkStatusOptions { left_out: vec![text()], ..Default::default() });
+    table.heading("regions: MarkOptions");
+    table.row("times", &MarkOptions { times: vec![WallTime(9)] });
     table.heading("regions: LinkOptions");
-    table.row("plain_only", &LinkOptions { plain_only: true, own_settings: false });
-    table.row("own_settings", &LinkOptions { plain_only: false, own_settings: true });
+    table.row("plain_only", &LinkOptions { plain_only: true, ..Default::default() });
+    table.row("own_settings", &LinkOptions { own_settings: true, ..Default::default() });
+    table.row("merge", &LinkOptions { merge: true, ..Default::default() });
 }
 
 pub fn peer_calls() -> Vec<(Request, Response)> {

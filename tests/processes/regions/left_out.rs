@@ -83,3 +83,27 @@ async fn a_region_is_not_unlinked_during_its_fill_unless_the_operator_accepts_mi
     in_us.json(0, "region unlink eu -y --allow-incomplete");
     in_us.json(3, "get carts alice");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_with_keys_in_both_regions_is_linked_only_if_the_operator_asks_for_a_merge() {
+    let (eu, us) = tokio::join!(region(1, &[]), region(1, &[]));
+    let in_eu = Cli(Starling::of(&eu));
+    let in_us = Cli(Starling::of(&us));
+    in_eu.json(0, "put carts alice figs");
+    in_us.json(0, "put carts bob milk");
+    let links = [
+        (&in_eu, format!("region link us --to {} --bucket carts", us.address(1))),
+        (&in_us, format!("region link eu --to {} --bucket carts", eu.address(1))),
+    ];
+    for (cli, link) in &links {
+        cli.refuses(1, link, "--merge");
+        assert_eq!(cli.text(0, "region status"), "no region is linked\n");
+        cli.json(0, &format!("{link} --merge"));
+    }
+    for (cli, link) in &links {
+        // A repetition merges nothing.
+        cli.json(0, link);
+    }
+    in_eu.json(0, WAIT);
+    assert_eq!(in_us.text(0, "get carts alice --raw"), "figs");
+}

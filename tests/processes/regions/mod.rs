@@ -26,14 +26,14 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Links the buckets `carts*`, in one direction.
+/// Links the buckets `carts*`, in one direction. Both regions may have keys.
 pub async fn link(one: &Cluster, name: &str, other: &Cluster) {
     try_link(one, name, other).await.unwrap();
 }
 
 /// Like [`link`], although the regions have different TTLs or indexes.
 pub async fn link_with_own_settings(one: &Cluster, name: &str, other: &Cluster) {
-    let options = LinkOptions { own_settings: true, plain_only: false };
+    let options = LinkOptions { own_settings: true, plain_only: false, merge: true };
     ask(one, call::link_region(link_request(name, other, "carts*"), options)).await.unwrap();
 }
 
@@ -77,7 +77,8 @@ async fn try_link(one: &Cluster, name: &str, other: &Cluster) -> Result<(), Cont
 }
 
 async fn try_link_buckets(one: &Cluster, name: &str, other: &Cluster, pattern: &str) -> Result<(), ControlError> {
-    ask(one, call::link_region(link_request(name, other, pattern), LinkOptions::default())).await
+    let options = LinkOptions { merge: true, ..LinkOptions::default() };
+    ask(one, call::link_region(link_request(name, other, pattern), options)).await
 }
 
 fn link_request(name: &str, other: &Cluster, pattern: &str) -> LinkRequest {

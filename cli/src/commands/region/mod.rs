@@ -40,7 +40,7 @@ Run it in each region, for each other region, with the same buckets. Run it agai
 links of a region replicate the same buckets, and a bucket cannot be taken out again.
 
 Links do not copy tables, strict buckets, locks, or the TTLs and indexes of buckets. A link is refused if its patterns match \
-such a bucket in either region, or if the TTLs or indexes differ.";
+such a bucket in either region, or if the TTLs or indexes differ. A bucket that already has keys in two regions needs --merge.";
 
 const PAUSE_EXAMPLES: &str = "\
 Examples:
@@ -125,6 +125,9 @@ struct LinkArgs {
     /// The bytes per second that all nodes together may send, such as 20MiB
     #[arg(long, value_name = "SIZE", value_parser = parse_bandwidth)]
     bandwidth: Option<u64>,
+    /// Link a bucket that has keys in several regions. Reads miss the keys of the other regions until they have arrived
+    #[arg(long)]
+    merge: bool,
     #[command(flatten)]
     accepted: AcceptedGaps,
 }
@@ -141,7 +144,7 @@ struct AcceptedGaps {
 
 impl AcceptedGaps {
     fn options(&self) -> LinkOptions {
-        LinkOptions { plain_only: self.plain_only, own_settings: self.own_settings }
+        LinkOptions { plain_only: self.plain_only, own_settings: self.own_settings, merge: false }
     }
 }
 
@@ -159,12 +162,13 @@ pub async fn run(args: RegionArgs, global: &Global, out: &Out) -> Result<ExitCod
 }
 
 async fn link(args: LinkArgs, global: &Global, out: &Out) -> Result<(), Failure> {
-    let LinkArgs { name, to, patterns, bandwidth, accepted } = args;
+    let LinkArgs { name, to, patterns, bandwidth, merge, accepted } = args;
+    let options = LinkOptions { merge, ..accepted.options() };
     let region = name.to_string();
     let request =
         LinkRequest { name, addresses: to, buckets: Patterns(patterns.into_iter().collect()), rate: bandwidth };
-    refuse_old_node(&request, &accepted.options(), global).await?;
-    commit(call::link_region(request, accepted.options()), global).await?;
+    refuse_old_node(&request, &options, global).await?;
+    commit(call::link_region(request, options), global).await?;
     out.print(&LinkReport { region, action: LinkAction::Linked })
 }
 

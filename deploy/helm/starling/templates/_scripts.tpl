@@ -23,6 +23,9 @@ Takes the root context, and the name of the region. The result is empty if there
 {{- if $values.regions.ownSettings }}
 {{- $buckets = print $buckets " --own-settings" }}
 {{- end }}
+{{- if $values.regions.merge }}
+{{- $buckets = print $buckets " --merge" }}
+{{- end }}
 {{- $steps := list }}
 {{- if $values.tls.enabled }}
 {{- $steps = printf "retry starling role set %s%s" $user $grants | append $steps }}

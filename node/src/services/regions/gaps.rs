@@ -52,7 +52,7 @@ impl Regions {
         buckets: &Patterns,
         options: &LinkOptions,
     ) -> Result<(), ControlError> {
-        if *options == LinkOptions::ALL_GAPS {
+        if options.accept_all_gaps() {
             return Ok(());
         }
         let theirs = self.ask_unreplicated(&request.name, &request.addresses, buckets).await;

@@ -33,6 +33,9 @@ impl Regions {
         let check = self.prepare_check(ring.mesh(), &request).await?;
         let (id, fills) = (check.other.profile.id, check.admit().map_err(invalid)?);
         let expected = ring.mesh().clone().linked(request.clone(), id, ring.epoch(), &fills).map_err(invalid)?;
+        if let Some(bucket) = check.merged_bucket().filter(|_| !options.merge) {
+            return Err(invalid(LinkError::Merged(bucket.clone())));
+        }
         // New addresses for an existing link join no data, and may be urgent.
         if check.adds_buckets || !ring.mesh().links.contains_key(&request.name) {
             self.check_gaps(&request, &expected.buckets, options).await?;

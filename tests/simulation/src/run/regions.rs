@@ -144,5 +144,8 @@ pub(super) async fn link_all(network: &NetworkHandle, region: &Region, deadline:
 
 async fn link(network: &NetworkHandle, request: LinkRequest) -> Result<(), String> {
     let control = control_of(network, 0).await?;
-    control.try_ask(call::link_region(request, LinkOptions::ALL_GAPS), TIMEOUT).await.map_err(|error| error.to_string())
+    control
+        .try_ask(call::link_region(request, LinkOptions { merge: true, ..LinkOptions::ALL_GAPS }), TIMEOUT)
+        .await
+        .map_err(|error| error.to_string())
 }

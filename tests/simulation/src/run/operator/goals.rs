@@ -105,7 +105,7 @@ impl Command {
     pub(super) async fn send(self, network: &NetworkHandle, node: usize) -> Result<(), String> {
         let control = control_of(network, node).await?;
         let call = match self {
-            Command::Link(request) => call::link_region(request, LinkOptions::ALL_GAPS),
+            Command::Link(request) => call::link_region(request, LinkOptions { merge: true, ..LinkOptions::ALL_GAPS }),
             Command::ChangeLink(other, change) => call::change_link(region_name(other), change),
             Command::Unlink(other) => call::unlink_region(region_name(other)),
             Command::ChangeRing(change) => {
