@@ -20,6 +20,9 @@ use crate::wall::WallTime;
 /// Concurrent extensions can reach their coordinator in any order, and a retry asks for a later time than its first attempt. So
 /// their TTL counts as applied if the key's expiry time is this close.
 const TOLERANCE: Duration = Duration::from_secs(60);
+/// Until their expiry is confirmed, a key keeps this many times its limits in expired entries. Beyond that, additions are
+/// refused. A full key can expire at once, before any update has asked for the confirmation, so one time is too little.
+const UNCONFIRMED_FACTOR: usize = 2;
 
 /// The expiry times of one write.
 pub(super) struct ExpiryPlan<'a> {
@@ -75,15 +78,14 @@ fn drop_time(object: &Object, typed: &TypedWrite, asked: Option<WallTime>) -> Re
     let now = typed.time.now;
     let current_at = if fault::is_on(Fault::DropExpiredUnread) { now } else { typed.current_at.min(now) };
     let safe = end_of_grace(object, now, asked).min(current_at);
-    if !has_expired_siblings(object, now) || !typed.has_additions() || has_room_for_expired(object, safe, now) {
+    if !has_expired_siblings(object, now) || !typed.has_additions() || has_room_for_expired(object, safe, now, 1) {
         return Ok(safe);
     }
-    if has_room_for_expired(object, current_at, now) {
+    if has_room_for_expired(object, current_at, now, UNCONFIRMED_FACTOR) {
         return Ok(current_at);
     }
-    // A key that shows no sign of extensions stays writable, because a rate limiter must survive a long outage.
-    let is_extended = typed.is_update() && (typed.extends_ttl || object.has_extension());
-    if is_extended { Err(UpdateRefused::UnconfirmedExpiry) } else { Ok(now) }
+    // Even a copy without an extension may have missed one.
+    Err(UpdateRefused::UnconfirmedExpiry)
 }
 
 /// One TTL before `now`. The longest TTL of the write and of the entries counts.
@@ -98,12 +100,12 @@ fn has_expired_siblings(object: &Object, at: WallTime) -> bool {
     object.siblings().iter().any(|sibling| !sibling.is_removal() && !sibling.is_live(expired_up_to))
 }
 
-/// Whether the entries that have expired between these times are within the limits of a key.
-fn has_room_for_expired(object: &Object, since: WallTime, now: WallTime) -> bool {
+/// Whether the entries that have expired between these times are within `factor` times the limits of a key.
+fn has_room_for_expired(object: &Object, since: WallTime, now: WallTime, factor: usize) -> bool {
     let expired_up_to = object.expired_up_to(now);
     let expired = visible(object, since).filter(|entry| !entry.is_live(expired_up_to));
     let (count, bytes) = expired.fold((0, 0), |(count, bytes), entry| (count + 1, bytes + entry.value.size()));
-    count <= MAX_ENTRIES && bytes <= MAX_ENTRY_BYTES
+    count <= factor * MAX_ENTRIES && bytes <= factor * MAX_ENTRY_BYTES
 }
 
 /// When the last entry expires. `None` if the key has no value, and `Some(None)` if an entry never expires.
@@ -128,7 +130,7 @@ pub fn drops_entries(own: &Object, now: WallTime, asked: Option<WallTime>, curre
         return false;
     }
     let safe = end_of_grace(own, now, asked).min(current_at);
-    has_expired_siblings(own, safe) || !has_room_for_expired(own, safe, now)
+    has_expired_siblings(own, safe) || !has_room_for_expired(own, safe, now, 1)
 }
 
 /// Whether a key that `expires` at this time has the expiry time that an update has `asked` for. `None` means never.

@@ -189,19 +189,20 @@ fn an_update_reads_a_majority_only_if_it_can_then_drop_entries() {
 }
 
 #[test]
-fn without_a_majority_a_key_that_is_full_of_expired_entries_refuses_only_extensions() {
+fn without_a_majority_a_key_that_is_full_of_expired_entries_refuses_additions() {
     let [mut a] = nodes(DataType::Set);
     a.reaches_majority = false;
     let large = |now: u64| add(now.to_string().repeat(MAX_ENTRY_BYTES / 5));
-    for now in [100, 300] {
+    for now in [100, 300, 500, 700] {
         a.update_at(at(now), TTL, false, large(now));
     }
-    let extension = a.update_with_ttl(at(900), TTL, true, add("figs"));
-    assert_eq!(a.apply(extension).unwrap_err(), UpdateRefused::UnconfirmedExpiry.into());
-    let mut reconnected = Node { reaches_majority: true, ..a.clone() };
-    reconnected.extend_at(900, add("figs"));
-    a.update_at(at(900), TTL, false, add("figs"));
-    assert!(a.object.value_bytes().max(reconnected.object.value_bytes()) < 100);
+    for extends in [true, false] {
+        let addition = a.update_with_ttl(at(900), TTL, extends, add("figs"));
+        assert_eq!(a.apply(addition).unwrap_err(), UpdateRefused::UnconfirmedExpiry.into());
+        let mut reconnected = Node { reaches_majority: true, ..a.clone() };
+        reconnected.update_at(at(900), TTL, extends, add("figs"));
+        assert!(reconnected.object.value_bytes() < 100);
+    }
 }
 
 proptest! {

@@ -35,22 +35,47 @@ async fn a_region_that_has_missed_the_extension_of_a_ttl_removes_no_live_element
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_is_full_of_expired_elements_takes_extensions_again_once_the_link_has_caught_up() {
+    fill_with_expired_elements(true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_without_an_extension_keeps_its_expired_elements_too_until_the_link_has_caught_up() {
+    fill_with_expired_elements(false).await;
+}
+
+async fn fill_with_expired_elements(extends_ttl: bool) {
     let (eu, _us) = linked_pair((1, 1)).await;
     let carts = eu.patient_client().await.sets("carts").unwrap();
     change(&eu, "us", LinkChange::Pause).await;
-    let extend = |letter: &str| {
-        carts.add("alice", [letter.repeat(MAX_ENTRY_BYTES * 2 / 3)]).ttl(Duration::from_millis(1)).extend_ttl()
+    let add = |letter: &str| {
+        let update = carts.add("alice", [letter.repeat(MAX_ENTRY_BYTES * 3 / 4)]).ttl(Duration::from_millis(1));
+        if extends_ttl { update.extend_ttl() } else { update }
     };
     for letter in ["a", "b"] {
-        eventually("the element before has expired", || async { extend(letter).await.map_err(|it| it.to_string()) })
-            .await;
+        eventually("the element before has expired", || async { add(letter).await.map_err(|it| it.to_string()) }).await;
     }
     eventually("the key is full", || async {
-        let outcome = extend("c").await.map_or_else(|error| error.to_string(), |_| "accepted".to_owned());
+        let outcome = add("c").await.map_or_else(|error| error.to_string(), |_| "accepted".to_owned());
         if outcome.contains("full of expired entries") { Ok(()) } else { Err(outcome) }
     })
     .await;
 
     change(&eu, "us", LinkChange::Resume).await;
-    eventually("the expired elements are dropped", || async { extend("c").await.map_err(|it| it.to_string()) }).await;
+    eventually("the expired elements are dropped", || async { add("c").await.map_err(|it| it.to_string()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_put_of_a_whole_set_drops_expired_elements_once_the_link_has_caught_up() {
+    let (eu, _us) = linked_pair((1, 1)).await;
+    let carts = eu.patient_client().await.sets("carts").unwrap().as_bucket().clone();
+    change(&eu, "us", LinkChange::Pause).await;
+    let put = || carts.put("alice", format!(r#"["{}"]"#, "a".repeat(MAX_ENTRY_BYTES))).ttl(Duration::from_millis(1));
+    eventually("the key is full", || async {
+        let outcome = put().await.map_or_else(|error| error.to_string(), |_| "accepted".to_owned());
+        if outcome.contains("full of expired entries") { Ok(()) } else { Err(outcome) }
+    })
+    .await;
+
+    change(&eu, "us", LinkChange::Resume).await;
+    eventually("the expired elements are dropped", || async { put().await.map_err(|it| it.to_string()) }).await;
 }

@@ -68,7 +68,7 @@ impl Coordinator {
     /// Catches up before an update, if this node's copy may lack the key's expiry time, or has expired entries to drop (R37).
     ///
     /// An update that needs a majority treats a key as new only after a majority has answered. Any other update goes on even
-    /// if too few replicas answer, and then keeps the expired entries.
+    /// if too few replicas answer, and then keeps the expired entries. A put of a whole value reads only to drop such entries.
     pub(super) async fn prepare_own_copy(
         self: &Arc<Self>,
         request: &Request,
@@ -77,19 +77,21 @@ impl Coordinator {
     ) -> Result<PreparedCopy, RequestError> {
         let own = self.own_copy(request, &put.key).await?;
         let unread = PreparedCopy { weight: own.weight(), ..PreparedCopy::default() };
-        if own_copy == OwnCopy::CaughtUp || put.options.update != Some(UpdateAttempt::Apply) {
+        if own_copy == OwnCopy::CaughtUp || put.options.update == Some(UpdateAttempt::Confirm) || put.is_delete() {
             return Ok(unread);
         }
         let now = self.cluster.expiry_time().now;
         let drops_at = |time| drops_entries(&own, now, put.value.until(), time);
         let droppable_at =
             drops_at(now).then(|| self.arrived_by(request, &put.key, now)).filter(|time| drops_at(*time));
-        if droppable_at.is_none() && !must_read_first(&own, now, self.cluster.has_pending_hints(self.cluster.id())) {
+        let is_update = put.options.update.is_some();
+        let may_lack_ttl = is_update && must_read_first(&own, now, self.cluster.has_pending_hints(self.cluster.id()));
+        if droppable_at.is_none() && !may_lack_ttl {
             return Ok(unread);
         }
         let copies = request.ring.read().replicas_of(put.key.bucket());
         let needs_majority = self.write_quorum(request, put)?.has_majority_of(copies);
-        let needs_read = needs_majority && lacks_value(&own, now);
+        let needs_read = is_update && needs_majority && lacks_value(&own, now);
         let own_clock = own.clock().clone();
         drop(own);
 
