@@ -7,7 +7,7 @@ use starling_proto::data::{CONCURRENT_WRITE, Effect, OtherError, RequestError, T
 use starling_proto::feed::NO_MAJORITY;
 use starling_proto::index::INDEX_BUILDING;
 use starling_proto::login::{Denied, DeniedKind};
-use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
+use starling_proto::region::{BUCKET_FILLING, BUCKET_NOT_LINKED, REGIONS_NOT_MET};
 use starling_proto::strict::{PARTITION_CLOSED, REQUEST_FORGOTTEN};
 use starling_proto::transaction::KEY_BUSY;
 
@@ -144,8 +144,8 @@ pub(crate) fn classify(error: RequestError, address: &str) -> (AttemptError, Opt
 /// An error that names its kind in a string. If this client does not know the kind, the effect decides.
 fn classify_other(OtherError { kind, message, effect, .. }: OtherError, address: &str) -> AttemptError {
     let details = match effect {
-        // Each node is asked only once, because filling takes longer than a request.
-        Effect::TryElsewhere if kind == BUCKET_FILLING => {
+        // Each node is asked only once, because filling and linking take longer than a request.
+        Effect::TryElsewhere if kind == BUCKET_FILLING || kind == BUCKET_NOT_LINKED => {
             let tried = vec![Attempt { address: address.to_owned(), reason: message }];
             return AttemptError::Fault(Error::with_code(ClientError::Unavailable { tried }, kind));
         }

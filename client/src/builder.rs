@@ -77,7 +77,7 @@ impl ClientBuilder {
 
     /// Lets gets, puts, deletes and updates of these buckets go to other regions while this builder's region is lost.
     ///
-    /// `buckets` are names, or patterns such as `carts*`. They must be linked in all regions, which the client does not check.
+    /// `buckets` are names, or patterns such as `carts*`. The other regions refuse a bucket that they have not linked.
     /// `regions` are in the order of preference. Only their seeds and their [TLS](ClientBuilder::tls) or network count.
     ///
     /// Strict keys, locks, listings, scans, watches and administration never fail over. Neither does an increment that may
@@ -101,7 +101,7 @@ impl ClientBuilder {
         let ClientBuilder { timeout, patience, failover_buckets, failover_regions: mut regions, .. } = self;
         if regions.is_empty() {
             let router = Arc::new(Router::connect(first.network, first.seeds, timeout).await?);
-            return Ok(Client { router, failover: None, timeout, patience, trace: None });
+            return Ok(Client { router, failover: None, is_failover: false, timeout, patience, trace: None });
         }
         regions.insert(0, first);
         if failover_buckets.is_empty() || regions.iter().any(|region| region.seeds.is_empty()) {
@@ -109,7 +109,14 @@ impl ClientBuilder {
         }
         let buckets = patterns_of(&failover_buckets)?;
         let failover = Arc::new(Failover::connect(regions, buckets, timeout).await?);
-        Ok(Client { router: failover.first_router(), failover: Some(failover), timeout, patience, trace: None })
+        Ok(Client {
+            router: failover.first_router(),
+            failover: Some(failover),
+            is_failover: false,
+            timeout,
+            patience,
+            trace: None,
+        })
     }
 
     fn endpoint(&self) -> Endpoint {

@@ -30,6 +30,8 @@ pub struct Client {
     pub(crate) router: Arc<Router>,
     /// None for a client of one region. Otherwise `router` belongs to the first region.
     pub(crate) failover: Option<Arc<Failover>>,
+    /// Whether `router` belongs to a region that a request has failed over to.
+    pub(crate) is_failover: bool,
     pub(crate) timeout: Duration,
     pub(crate) patience: Duration,
     /// None if each request has a trace of its own.

@@ -11,7 +11,7 @@ use starling_core::report::ReplicaReport;
 use starling_proto::data::{CONCURRENT_WRITE, TOO_FEW_PRIMARIES, UPGRADE_NEEDED};
 use starling_proto::feed::CURSOR_EXPIRED;
 use starling_proto::index::{INDEX_BUILDING, NO_SUCH_INDEX};
-use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
+use starling_proto::region::{BUCKET_FILLING, BUCKET_NOT_LINKED, REGIONS_NOT_MET};
 use starling_proto::strict::{LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, PARTITION_CLOSED, REQUEST_FORGOTTEN};
 use starling_proto::transaction::{KEY_BUSY, NAME_IN_USE};
 
@@ -150,6 +150,7 @@ impl Error {
                 Some(INDEX_BUILDING) => "nothing was read; repeat the query when the index is built",
                 Some(NO_SUCH_INDEX) => "create the index, or check its name and the type of the bucket",
                 Some(BUCKET_FILLING) => "nothing was done; use another region until this region has copied the bucket",
+                Some(BUCKET_NOT_LINKED) => "nothing was done; link the bucket, or wait for the preferred region",
                 _ => self.details.advice(),
             },
         }

@@ -4,6 +4,7 @@
 //! the rest. A region in which no node serves is *lost*: requests try it last, until it answers a read in the background.
 //!
 //! Only gets, ranges, queries, puts, deletes and updates come here. Everything else uses the router of the first region.
+//! A request to any later region is marked, so that the node refuses it if its bucket is not linked.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -13,7 +14,7 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::data::GetRequest;
 use starling_proto::deadline_in;
 use starling_proto::network::Network;
-use starling_proto::region::BUCKET_FILLING;
+use starling_proto::region::{BUCKET_FILLING, BUCKET_NOT_LINKED};
 
 use crate::bucket::Bucket;
 use crate::client::Client;
@@ -146,7 +147,9 @@ impl Bucket {
             // A silent node must leave time for another node of its region. Increments and writes that wait for other
             // regions raise this patience to half of the share.
             let patience = self.client.patience.min(share / 3);
-            let client = Client { router: Arc::clone(&region.router), failover: None, patience, ..self.client.clone() };
+            let router = Arc::clone(&region.router);
+            let is_failover = !Arc::ptr_eq(&router, &self.client.router);
+            let client = Client { router, failover: None, is_failover, patience, ..self.client.clone() };
             let answer = send(Bucket { client, ..self.clone() }, share, !uncertain.is_empty());
             let error = match answer.await {
                 Ok(answer) => {
@@ -217,6 +220,9 @@ impl Health {
     fn of(error: &Error) -> Health {
         if error.code() == Some(BUCKET_FILLING) {
             return Health::Lost;
+        }
+        if error.code() == Some(BUCKET_NOT_LINKED) {
+            return Health::MissedQuorum;
         }
         if let Some(health) = error.health {
             return health;

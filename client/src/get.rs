@@ -212,7 +212,9 @@ impl Get {
     fn into_request(self) -> Result<(Client, GetRequest), ClientError> {
         let Get { bucket, key, r, pr, wait_for_repair, .. } = self;
         let key = ObjectKey::new(bucket.name, key).map_err(invalid)?;
-        Ok((bucket.client, GetRequest { r, pr, wait_for_repair, ..GetRequest::new(key) }))
+        let mut get = GetRequest { r, pr, wait_for_repair, ..GetRequest::new(key) };
+        get.options.is_failover = bucket.client.is_failover;
+        Ok((bucket.client, get))
     }
 }
 

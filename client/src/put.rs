@@ -204,6 +204,7 @@ impl PendingWrite {
         let PendingWrite { bucket, key, value, ttl, context, condition, w, pw, r, mut options, .. } = self;
         let key = ObjectKey::new(bucket.name, key).map_err(invalid)?;
         check_payload(key.key(), &value)?;
+        options.is_failover = bucket.client.is_failover;
         options.read_expiry = context.as_ref().and_then(|context| context.expires).filter(|_| ttl == Ttl::Keep);
         let context = context.map(|context| context.as_bytes().clone());
         let put = PutRequest { context, w, pw, r, ttl, condition, options, ..PutRequest::new(key, value, request) };

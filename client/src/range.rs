@@ -306,7 +306,11 @@ impl Range {
         let asks_all = request.options.complete || [request.r, request.pr].contains(&Level::All);
         let is_movable = request.limit <= SHORT_RANGE && !asks_all;
         context.hedging = Hedging::movable_if(is_movable, 0);
-        let call = |node: Connection, context| async move { node.range(context, request.clone()).await };
+        let call = |node: Connection, context| {
+            let mut request = request.clone();
+            request.options.is_failover = client.is_failover;
+            async move { node.range(context, request).await }
+        };
         let mut page: RangePage = client.router.call(&context, call).await?.answer;
         // An older node ignores the option. Its linearizable read of strict keys is complete anyway.
         let is_linearizable =

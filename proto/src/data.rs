@@ -116,6 +116,8 @@ starling_core::options! {
     pub struct GetOptions {
         /// Return this node's own copy, without asking other replicas. The quorums are ignored.
         required 1 => pub own_copy: bool,
+        /// The client prefers another region, so the node refuses a bucket that is not linked.
+        optional 2 => pub is_failover: bool,
     }
 }
 
@@ -231,6 +233,10 @@ starling_core::options! {
         required 10 => pub receipt_only: bool,
         /// The user has chosen this undated id, and may repeat it. The key keeps a receipt from the first attempt on.
         optional 11 => pub keeps_receipt: bool,
+        /// The client prefers another region, so the node refuses a bucket that is not linked.
+        optional 12 => pub is_failover: bool,
+        /// This undated id belongs to its writer, even without a receipt. See [`PutRequest::has_own_id`].
+        optional 13 => pub is_own_id: bool,
     }
 }
 
@@ -265,6 +271,12 @@ impl PutRequest {
     /// Whether an earlier attempt may have been applied.
     pub fn is_marked(&self) -> bool {
         self.options.is_retry || (self.request_id.date().is_some() && !self.options.first_attempt)
+    }
+
+    /// Whether the writer has chosen an undated id for a write of its own. The ids of imports and restores are hashes of the
+    /// data instead, which all users share.
+    pub fn has_own_id(&self) -> bool {
+        (self.options.keeps_receipt || self.options.is_own_id) && self.request_id.date().is_none()
     }
 
     pub fn is_delete(&self) -> bool {

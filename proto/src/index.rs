@@ -37,6 +37,8 @@ starling_core::options! {
     pub struct QueryOptions {
         /// A page that may be incomplete says so, and is not refused.
         optional 1 => pub allow_incomplete: bool,
+        /// The client prefers another region, so the node refuses a bucket that is not linked.
+        optional 2 => pub is_failover: bool,
     }
 }
 

@@ -35,6 +35,8 @@ starling_core::options! {
         optional 1 => pub complete: bool,
         /// A page that may be incomplete says so, and is not refused.
         optional 2 => pub allow_incomplete: bool,
+        /// The client prefers another region, so the node refuses a bucket that is not linked.
+        optional 3 => pub is_failover: bool,
     }
 }
 

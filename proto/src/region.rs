@@ -28,6 +28,8 @@ pub use self::upload::{UploadId, UploadPart};
 pub const REGIONS_NOT_MET: &str = "regions_not_met";
 /// The kind of the error for a bucket that another region has not filled yet.
 pub const BUCKET_FILLING: &str = "bucket_filling";
+/// The kind of the error for a request that has failed over to a region that does not link its bucket.
+pub const BUCKET_NOT_LINKED: &str = "bucket_not_linked";
 
 /// The time that a caller of [`link_gaps`](crate::control::call::link_gaps) should allow.
 pub const GAPS_TIMEOUT: Duration = Duration::from_secs(7);
@@ -87,6 +89,13 @@ pub enum RegionError {
     /// The same call may succeed later.
     #[error("{0}")]
     Unavailable(String),
+}
+
+starling_core::options! {
+    pub struct MarkOptions {
+        /// The time of each bucket's last restore, in the order of the buckets.
+        optional 1 => pub times: Vec<WallTime>,
+    }
 }
 
 /// Asks a member of this region for its part of a survey.

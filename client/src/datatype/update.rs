@@ -208,6 +208,7 @@ fn send_with_failover(
     let send = move |bucket: Bucket, timeout: Duration, is_retry: bool| {
         let mut put = put.clone();
         put.options.first_attempt &= !is_retry;
+        put.options.is_failover = bucket.client.is_failover;
         send_in_region(bucket.client, put, has_increments, timeout)
     };
     bucket.fail_over(kind, timeout, send).map_ok(|(stored, uncertain)| stored.after_uncertain(uncertain)).boxed()

@@ -203,8 +203,8 @@ impl Query {
         }
         let first =
             QueryRequest::new(self.bucket.name.clone(), self.index.parse().map_err(invalid)?, self.range.clone());
-        let request =
-            &QueryRequest { limit: self.limit, contents: self.contents, options: self.options.clone(), ..first };
+        let options = QueryOptions { is_failover: client.is_failover, ..self.options.clone() };
+        let request = &QueryRequest { limit: self.limit, contents: self.contents, options, ..first };
         let mut context = client.request(Target::AnyNode, Access::Read, timeout);
         context.patience = context.patience.max(PAGE_TIME * 3 / 2);
         context.hedging = Hedging::movable_if(self.limit <= SHORT_RANGE, 0);

@@ -16,6 +16,8 @@ const PROBE_TIMEOUT = 2000;
 /** Only these resources fail over. The others have cursors that are valid in one region, or change one region. */
 const PATHS = ["/v1/object", "/v1/range", "/v1/query", "/v1/datatype", ...BULK_PATHS];
 const OUTAGES = ["unreachable", "silent", "disconnected", "unavailable", "bucket_filling"];
+/** Marks a request to any region but the first. The node then refuses a bucket that is not linked. */
+const FAILOVER = "x-starling-failover";
 
 /**
  * @typedef {import("./retry.js").Router} Router
@@ -73,7 +75,8 @@ export class Failover {
       const share = partOf(deadline, deadline.left() / Math.min(regions.length, 2));
       try {
         const isRetry = failures.some(mayBeApplied);
-        const result = await region.router.send({ ...request, onQueued, isRetry }, share, interpret, record);
+        const marked = { ...request, headers: { ...headers, [FAILOVER]: String(region !== this.#regions[0]) } };
+        const result = await region.router.send({ ...marked, onQueued, isRetry }, share, interpret, record);
         noteBack(region);
         return method === "DELETE" ? result || failures.some(mayBeApplied) : result;
       } catch (error) {
@@ -143,6 +146,7 @@ function healthOf(failures) {
   if (failures.every(({ kind }) => kind === QUEUED.kind)) return "notAsked";
   if (failures.some(({ kind }) => FINAL_ERRORS.has(kind) || kind === "overloaded")) return "serving";
   if (failures.some(isMissedQuorum) || failures.some(hasTooFewPrimaries)) return "missedQuorum";
+  if (failures.some(({ kind }) => kind === "bucket_not_linked")) return "notLinked";
   if (failures.some(({ kind }) => OUTAGES.includes(kind))) return "lost";
   // An unfinished transfer may be due to an outage or to a large value, so only this request fails over.
   return failures.some(({ kind }) => kind === "slow") ? "slow" : "serving";

@@ -89,7 +89,8 @@ export const FINAL_ERRORS = new Map([
   ["concurrent_write", ConcurrentWrite],
 ]);
 const UNSENT = ["unreachable", "untrusted", "queued"];
-const TRY_ELSEWHERE = ["unavailable", "overloaded", "quorum_not_met", "too_few_primaries", "bucket_filling"];
+const UNSERVED_BUCKETS = ["bucket_filling", "bucket_not_linked"];
+const TRY_ELSEWHERE = ["unavailable", "overloaded", "quorum_not_met", "too_few_primaries", ...UNSERVED_BUCKETS];
 const NOT_APPLIED = [...REFUSALS.map(([kind]) => kind), ...UNSENT, ...TRY_ELSEWHERE];
 /** A confirmation may overtake its increment, so it is repeated like a request that has missed its quorum. */
 const MISSED_QUORUMS = ["quorum_not_met", "outcome_unknown", "increment_unknown", "unconfirmed"];
@@ -368,7 +369,7 @@ function pauseAfter(failures, nodes, pauses) {
   if (FINAL_ERRORS.has(last.kind) || failures.filter(isMissedQuorum).length >= maxMissedQuorums) return Infinity;
   if (failures.length % nodes > 0) return isMissedQuorum(last) ? pauses.next().value : 0;
   const round = failures.slice(-nodes);
-  if (round.every(({ kind }) => ["internal", "untrusted", "bucket_filling"].includes(kind))) return Infinity;
+  if (round.every(({ kind }) => ["internal", "untrusted", ...UNSERVED_BUCKETS].includes(kind))) return Infinity;
   const answers = round.filter(({ kind }) => kind !== "unreachable");
   const isRefusedByAll = answers.length > 0 && answers.every(hasTooFewPrimaries);
   if (isRefusedByAll && failures.length >= MIN_QUORUM_ATTEMPTS) return Infinity;

@@ -13,6 +13,7 @@ function region(name, mode, options) {
   async function fetch(url, { method, headers, signal }) {
     assert.equal(new Headers(headers).get("authorization"), `Bearer ${name}`);
     state.requests++;
+    state.mark = new Headers(headers).get("x-starling-failover");
     if (method !== "GET") state.writes.push(new URL(url).searchParams);
     if (state.mode === "silent") throw await once(signal, "abort");
     if (state.mode === "stalls") {
@@ -41,6 +42,12 @@ describe("regions", { concurrency: true, timeout: 90_000 }, () => {
     const { us, carts } = regions("silent");
     await Promise.all(Array.from({ length: 140 }, () => carts.put("k", "v")));
     assert.equal(us.writes.length, 140);
+  });
+
+  it("a region that has not linked the bucket refuses the marked request", async () => {
+    const { eu, us, carts } = regions("bucket_filling", "bucket_not_linked");
+    await assert.rejects(carts.put("k", "v"), { name: "Unavailable", message: /bucket_not_linked/ });
+    assert.deepEqual([eu.mark, us.mark, us.requests], ["false", "true", 1]);
   });
 
   it("only the keys of the named plain buckets fail over", async () => {

@@ -16,6 +16,7 @@ from starling import (
     OutcomeUnknown,
     RegionsNotMet,
     StarlingError,
+    Unavailable,
 )
 
 
@@ -157,3 +158,16 @@ def test_the_async_client_fails_over():
 def test_failover_needs_valid_patterns_and_distinct_regions(other, buckets):
     with pytest.raises(InvalidRequest):
         Region("eu").client(failover=[Region(other).client()], failover_buckets=buckets)
+
+
+def test_a_region_that_has_not_linked_the_bucket_refuses_the_marked_request_and_is_not_lost(regions):
+    eu, us, client = regions
+    eu.mode, us.mode = "down", "bucket_not_linked"
+    with pytest.raises(Unavailable, match="bucket_not_linked"):
+        client.bucket("carts-local").put("k", "v")
+    assert {request.headers["x-starling-failover"] for request in eu.requests} == {"false"}
+    assert [request.headers["x-starling-failover"] for request in us.requests] == ["true"] * 3
+    us.mode = "serves"
+    eu.requests.clear()
+    client.bucket("carts").put("k", "v")
+    assert not [request for request in eu.requests if request.method == "PUT"]

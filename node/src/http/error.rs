@@ -14,7 +14,7 @@ use starling_proto::data::{CONCURRENT_WRITE, Effect, RequestError, TOO_FEW_PRIMA
 use starling_proto::feed::{CURSOR_EXPIRED, FEED_OFF};
 use starling_proto::index::{INDEX_BUILDING, INDEX_EXISTS, NO_SUCH_INDEX};
 use starling_proto::login::{Denied, DeniedKind};
-use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
+use starling_proto::region::{BUCKET_FILLING, BUCKET_NOT_LINKED, REGIONS_NOT_MET};
 use starling_proto::strict::{
     LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, PARTITION_CLOSED, REQUEST_FORGOTTEN, REQUEST_MISDATED,
 };
@@ -33,7 +33,7 @@ pub const ERROR_KIND: HeaderName = HeaderName::from_static("x-starling-error");
 /// The authentication schemes that a 401 offers. A browser prompts its user for the first scheme.
 const CHALLENGES: [&str; 2] = [r#"Basic realm="Starling", charset="UTF-8""#, r#"Bearer realm="Starling""#];
 /// The kinds of [`RequestError::Other`] that clients see in `X-Starling-Error`, with their statuses.
-const NAMED_KINDS: [(&str, StatusCode); 18] = [
+const NAMED_KINDS: [(&str, StatusCode); 19] = [
     (CURSOR_EXPIRED, StatusCode::GONE),
     (FEED_OFF, StatusCode::CONFLICT),
     (UPGRADE_NEEDED, StatusCode::CONFLICT),
@@ -48,6 +48,7 @@ const NAMED_KINDS: [(&str, StatusCode); 18] = [
     (KEY_BUSY, StatusCode::SERVICE_UNAVAILABLE),
     (PARTITION_CLOSED, StatusCode::SERVICE_UNAVAILABLE),
     (BUCKET_FILLING, StatusCode::SERVICE_UNAVAILABLE),
+    (BUCKET_NOT_LINKED, StatusCode::SERVICE_UNAVAILABLE),
     (REGIONS_NOT_MET, StatusCode::SERVICE_UNAVAILABLE),
     (REQUEST_MISDATED, StatusCode::BAD_REQUEST),
     // For these two, a 503 would invite a retry, which would get the same answer.

@@ -21,6 +21,7 @@ use starling_proto::login::Denied;
 
 use crate::config::TlsMode;
 use crate::http::error::HttpError;
+use crate::http::failover::check_failover;
 use crate::http::feed::EventStream;
 use crate::http::target::bucket_of;
 use crate::http::transport::Peer;
@@ -139,6 +140,7 @@ async fn check_and_handle(Guarded { right, handler }: Guarded, request: Request,
         let authorized = Authorized { caller, peer, call: call_of(&head.method) };
         api.authorize(&authorized, &need_of(&api, &authorized.caller, right, &head.uri)?)?;
         head.extensions.insert(authorized);
+        check_failover(&api, &head)?;
     }
     Ok(handler(Request::from_parts(head, body), api).await)
 }

@@ -13,8 +13,8 @@ use starling_core::quorum::Level;
 use starling_core::token::Partition;
 use starling_core::wall::WallTime;
 use starling_proto::data::{
-    BucketsRequest, DataServiceRequest, DataServiceResponse, Effect, Expiry, GetReply, GetReplyOptions, GetRequest,
-    KeysPage, KeysRequest, ListOptions, ListingOptions, LocateRequest, OtherError, PutOptions, PutReply,
+    BucketsRequest, DataServiceRequest, DataServiceResponse, Effect, Expiry, GetOptions, GetReply, GetReplyOptions,
+    GetRequest, KeysPage, KeysRequest, ListOptions, ListingOptions, LocateRequest, OtherError, PutOptions, PutReply,
     PutReplyOptions, PutRequest, RequestError, SiblingView, Ttl, WithOptions,
 };
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart};
@@ -136,8 +136,13 @@ fn add_responses(table: &mut Table) {
     table.row("adds_up_puts", &GetReplyOptions { adds_up_puts: true });
     table.heading("options for primary quorums");
     table.row("keeps_receipt", &PutOptions { keeps_receipt: true, ..PutOptions::default() });
+    table.row("is_own_id", &PutOptions { is_own_id: true, ..PutOptions::default() });
     table.row("ListOptions", &ListOptions { allow_incomplete: true });
-    table.row("QueryOptions", &QueryOptions { allow_incomplete: true });
+    table.row("QueryOptions", &QueryOptions { allow_incomplete: true, ..QueryOptions::default() });
+    table.row("failover of a get", &GetOptions { is_failover: true, ..GetOptions::default() });
+    table.row("failover of a put", &PutOptions { is_failover: true, ..PutOptions::default() });
+    table.row("failover of a range", &RangeOptions { is_failover: true, ..RangeOptions::default() });
+    table.row("failover of a query", &QueryOptions { is_failover: true, ..QueryOptions::default() });
     table.row("ScanOptions, incomplete", &ScanOptions { allow_incomplete: true, ..ScanOptions::default() });
     table.row("RangeOptions, incomplete", &RangeOptions { allow_incomplete: true, ..RangeOptions::default() });
     table.heading("options for TTLs");

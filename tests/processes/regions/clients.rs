@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use starling_client::{Client, ErrorKind};
+use starling_proto::control::call;
 use starling_tests::{Cluster, Starling, eventually, text, texts};
 
-use super::{drained, linked_pair, wait_for_links};
+use super::{ask, drained, linked_pair, wait_for_links};
 
 async fn client_of(first: &Cluster, second: &Cluster) -> Client {
     let builder = |cluster: &Cluster| Client::builder(cluster.addresses().to_vec()).network(cluster.network());
@@ -86,4 +87,36 @@ async fn each_kind_of_write_reports_a_missing_region_and_is_durable_in_its_own()
     for read in carts.get_many(["b", "c", "d", "e", "f"]).await {
         assert_eq!(texts(&read.unwrap()), ["figs"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_bucket_that_is_or_was_linked_fails_over() {
+    let (mut eu, us) = linked_pair((1, 1)).await;
+    let builder = |cluster: &Cluster| Client::builder(cluster.addresses().to_vec()).network(cluster.network());
+    let client = builder(&eu).failover(["*"], [builder(&us)]).connect().await.unwrap();
+    let notes = client.bucket("notes").unwrap();
+    notes.put("alice", "figs").await.unwrap();
+
+    eu.kill_all();
+    let sets = client.sets("notes").unwrap();
+    let ordered = client.ordered("notes").unwrap();
+    let (get, put, gets, puts, update, range, query) = tokio::join!(
+        notes.get("alice").send(),
+        notes.put("bob", "milk").send(),
+        notes.get_many(["alice", "bob"]).into_future(),
+        notes.put_many([("carol", "tea"), ("dave", "tea")]).into_future(),
+        sets.add("bob", ["milk"]).into_future(),
+        ordered.range("group").into_future(),
+        notes.query("index").into_future(),
+    );
+    assert!(get.is_err() && put.is_err() && update.is_err() && range.is_err());
+    assert!(gets.iter().all(Result::is_err) && puts.iter().all(Result::is_err));
+    assert_ne!(query.unwrap_err().code(), Some("no_such_index"));
+    let marked = [("X-Starling-Failover", "true")];
+    let refused = us.http(1).send("PUT", "/v1/object?bucket=notes&key=bob", &marked, "milk").await.expect(503);
+    assert_eq!(refused.header("X-Starling-Error"), "bucket_not_linked");
+    us.http(1).get("/buckets/notes/keys/bob").await.expect(404);
+
+    ask(&us, call::unlink_region("eu".parse().unwrap())).await.unwrap();
+    assert_eq!(client.bucket("carts").unwrap().put("bob", "milk").await.unwrap().via(), us.address(1));
 }

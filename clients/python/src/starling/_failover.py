@@ -37,9 +37,11 @@ PROBE_INTERVAL = 5.0
 # Only these resources fail over. The others have cursors that are valid in one region, or change one region.
 PATHS = {OBJECT_PATH, RANGE_PATH, QUERY_PATH, "/v1/datatype", *BULK_PATHS}
 OUTAGES = {"unreachable", "silent", "disconnected", "unavailable", "bucket_filling"}
+# Marks a request to any region but the first. The node then refuses a bucket that is not linked.
+FAILOVER = "x-starling-failover"
 
 T = TypeVar("T")
-Health = Literal["serving", "missed_quorum", "slow", "lost", "not_asked"]
+Health = Literal["serving", "missed_quorum", "not_linked", "slow", "lost", "not_asked"]
 
 
 @dataclass(eq=False)
@@ -80,6 +82,7 @@ class Failover:
         while deadline.left() > 0:
             region, earlier = min(regions, key=lambda region: region.probe is not None), len(tried)
             share = _part_of(deadline, deadline.left() / min(len(regions), 2))
+            request.headers = {**request.headers, FAILOVER: "false" if region.router is self._first else "true"}
             try:
                 result = yield from region.router.send(request, share, parse)
             except StarlingError as error:
@@ -154,6 +157,8 @@ def _health_of(tried: list[tuple[str, Failure]]) -> Health:
         return "serving"
     if kinds & {*MISSED_QUORUMS, "too_few_primaries"}:
         return "missed_quorum"
+    if "bucket_not_linked" in kinds:
+        return "not_linked"
     if kinds & OUTAGES:
         return "lost"
     # An unfinished transfer may be due to an outage or to a large value, so only this request fails over.

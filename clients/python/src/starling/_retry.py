@@ -137,7 +137,8 @@ FINAL_ERRORS: dict[str, type[StarlingError]] = {
     "request_forgotten": RequestForgotten,
     "concurrent_write": ConcurrentWrite,
 }
-TRY_ELSEWHERE = {"unavailable", "overloaded", "quorum_not_met", "too_few_primaries", "bucket_filling"}
+UNSERVED_BUCKETS = {"bucket_filling", "bucket_not_linked"}
+TRY_ELSEWHERE = {"unavailable", "overloaded", "quorum_not_met", "too_few_primaries", *UNSERVED_BUCKETS}
 UNSENT = {"unreachable", "untrusted", "busy"}
 NOT_APPLIED = {*REFUSALS, *TRY_ELSEWHERE, *UNSENT}
 # If a key cannot judge a hedge, the outcome of the write is that of the first attempt.
@@ -544,7 +545,7 @@ def _pause_after(failures: list[Failure], nodes: int, pauses: Iterator[float]) -
     if len(failures) % nodes:
         return next(pauses) if last in MISSED_QUORUMS else 0.0
     this_round = failures[-nodes:]
-    if all(failure.kind in {"internal", "untrusted", "bucket_filling"} for failure in this_round):
+    if all(failure.kind in {"internal", "untrusted", *UNSERVED_BUCKETS} for failure in this_round):
         return None
     answers = {failure.kind for failure in this_round} - {"unreachable"}
     if answers == {"too_few_primaries"} and len(failures) >= MIN_QUORUM_ATTEMPTS:

@@ -80,7 +80,7 @@ fn request_of(query: &mut Query<'_>) -> Result<QueryRequest, HttpError> {
         after: cursor_of(query)?,
     };
     let first = QueryRequest::new(bucket, index, range);
-    let options = QueryOptions { allow_incomplete: allow_incomplete(query)? };
+    let options = QueryOptions { allow_incomplete: allow_incomplete(query)?, ..QueryOptions::default() };
     Ok(QueryRequest { limit: limit_of(query)?, contents: contents_of(query)?, options, ..first })
 }
 

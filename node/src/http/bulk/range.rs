@@ -243,7 +243,7 @@ fn request_of(query: &mut Query<'_>, contents: RangeContents) -> Result<RangeReq
     };
     let has_parts = flag(query, "parts")? == Some(true);
     let range = if has_parts { range.of_typed_parts().map_err(HttpError::invalid)? } else { range };
-    let options = RangeOptions { complete: false, allow_incomplete: allow_incomplete(query)? };
+    let options = RangeOptions { allow_incomplete: allow_incomplete(query)?, ..RangeOptions::default() };
     Ok(RangeRequest { limit: limit_of(query)?, contents, options, ..RangeRequest::new(query.bucket()?, range) })
 }
 

@@ -111,7 +111,7 @@ impl Reader {
         let query = QueryRequest {
             limit: self.limit(),
             contents: RangeContents::Entries { values: false, contexts: false },
-            options: QueryOptions { allow_incomplete: self.allow_incomplete },
+            options: QueryOptions { allow_incomplete: self.allow_incomplete, ..QueryOptions::default() },
             ..QueryRequest::new(self.bucket.clone(), IndexName::riak(), range)
         };
         let mut pause = FIRST_PAUSE;

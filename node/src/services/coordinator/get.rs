@@ -154,6 +154,9 @@ impl Coordinator {
         get: &GetRequest,
     ) -> Result<(Level, Level, Quorum), RequestError> {
         self.check_served(get.key.bucket())?;
+        if get.options.is_failover {
+            self.check_failover(get.key.bucket())?;
+        }
         let copies = request.ring.read().replicas_of(get.key.bucket());
         // The bucket's defaults are applied again for each ring, because the number of replicas may have changed.
         let settings = self.cluster.bucket_settings(&get.key);

@@ -5,7 +5,7 @@ use std::time::Instant;
 use starling_core::fault::{self, Fault};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::data::{Effect, PutReply, PutRequest, RequestError};
-use starling_proto::region::{BUCKET_FILLING, REGIONS_NOT_MET};
+use starling_proto::region::{BUCKET_FILLING, BUCKET_NOT_LINKED, REGIONS_NOT_MET};
 
 use crate::services::coordinator::{Coordinator, invalid};
 
@@ -40,6 +40,24 @@ impl Coordinator {
             bucket.label()
         );
         Err(RequestError::other(BUCKET_FILLING, Effect::TryElsewhere, message))
+    }
+
+    /// Checks a request from a client that prefers another region. A formerly linked bucket is served, because clients must
+    /// keep working after an operator has unlinked their lost region.
+    ///
+    /// # Errors
+    /// The bucket has never been linked, so this region has none of the preferred region's keys.
+    pub fn check_failover(&self, bucket: &BucketName) -> Result<(), RequestError> {
+        // A node without a ring refuses the request as unavailable.
+        if self.cluster.store.ring().is_none_or(|ring| ring.mesh().has_ever_linked(bucket)) {
+            return Ok(());
+        }
+        let message = format!(
+            "the bucket {} cannot fail over to this region, because it is not linked here: add it with \
+             `starling region link --bucket` in each region, or remove it from the client's failover buckets",
+            bucket.label()
+        );
+        Err(RequestError::other(BUCKET_NOT_LINKED, Effect::TryElsewhere, message))
     }
 
     pub(super) fn check_regions(&self, put: &PutRequest) -> Result<(), RequestError> {

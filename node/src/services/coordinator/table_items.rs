@@ -101,6 +101,9 @@ impl Coordinator {
         request: Request,
         mut asked: RangeRequest,
     ) -> Result<RangePage, RequestError> {
+        if asked.options.is_failover {
+            self.check_failover(&asked.bucket)?;
+        }
         let mapping = self.key_mapping(&request, &asked.bucket).await?;
         mapping.add_id(asked.range.after.iter_mut().chain([&mut asked.range.group]));
         let mut page = self.checked_range(&request, asked).await?;

@@ -19,6 +19,9 @@ impl Coordinator {
     /// [`RequestError::Invalid`], or [`Refusal::ClockDrift`] if this node's clock cannot set an expiry time.
     pub fn validate(&self, put: PutRequest) -> Result<PutRequest, RequestError> {
         self.check_served(put.key.bucket())?;
+        if put.options.is_failover {
+            self.check_failover(put.key.bucket())?;
+        }
         if put.key.bucket().is_internal() {
             return Err(invalid("this bucket is internal, and only nodes write to it"));
         }
@@ -73,13 +76,19 @@ impl Coordinator {
         let (store, bucket) = (&self.cluster.store, put.key.bucket());
         let overwrites =
             || store.ring().is_some_and(|ring| ring.newest().rules(bucket).mode == SiblingMode::LastWriteWins);
-        if put.is_delete() || !store.settings().forbids_overwriting(bucket) || !overwrites() {
+        if put.is_delete()
+            || !store.settings().forbids_overwriting(bucket)
+            || !overwrites()
+            || !self.cluster.has_primary_quorums()
+        {
             return Ok(());
         }
         Err(invalid(format!(
-            "the plain bucket {bucket} cannot keep siblings, because the ordered bucket of that name is last-write-wins: \
-             use the type `ordered`, use another name, or accept that mode with `starling bucket overwrite {bucket} \
-             --type default`"
+            "the bucket {name} of the type `{of_type}` cannot keep siblings, because it shares the sibling mode with a \
+             last-write-wins bucket of the same name: check the type, use another name, or accept that mode with \
+             `starling bucket overwrite {name} --type {of_type}`",
+            name = bucket.as_str(),
+            of_type = bucket.bucket_type(),
         )))
     }
 

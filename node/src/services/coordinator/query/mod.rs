@@ -1,10 +1,11 @@
 //! A page of a query. [`starling_core::index`] explains the steps.
 //!
 //! `candidates.rs` asks the nodes for their entries, and `objects.rs` reads and checks their keys. `unindexed.rs` adds
-//! the keys whose terms the index cannot hold.
+//! the keys whose terms the index cannot hold. `parsing.rs` chooses the thread that parses a value.
 
 mod candidates;
 mod objects;
+mod parsing;
 mod unindexed;
 
 use std::collections::BTreeSet;
@@ -85,6 +86,9 @@ impl Coordinator {
     ) -> Result<QueryPage, RequestError> {
         let bucket = &query.bucket;
         self.check_served(bucket)?;
+        if query.options.is_failover {
+            self.check_failover(bucket)?;
+        }
         // A cursor that does not fit may come from a newer definition than this node has.
         if self
             .cluster
@@ -180,7 +184,7 @@ impl<'a> QueryRead<'a> {
             if checked.is_match {
                 self.page.check(&checked.found.answer.object, &time)?;
             }
-            self.add(candidate, checked, &time);
+            self.add(candidate, checked, &time).await?;
             passed += 1;
         }
         Ok(passed)
@@ -194,21 +198,32 @@ impl<'a> QueryRead<'a> {
         Term::split_entry(entry).and_then(candidate).ok_or_else(damaged)
     }
 
-    fn add(&mut self, Candidate { entry, term, key }: Candidate, checked: Checked, time: &ExpiryTime) {
+    async fn add(
+        &mut self,
+        Candidate { entry, term, key }: Candidate,
+        checked: Checked,
+        time: &ExpiryTime,
+    ) -> Result<(), RequestError> {
         let Checked { found, is_match } = checked;
         if !is_match {
             self.page.progress.pass(entry, false);
             self.page.skipped += 1;
-            return;
+            return Ok(());
         }
         let kind = ValueKind::of(found.ring.read(), &key);
         if self.query.contents != RangeContents::Count {
-            let term = self.index.source.whole_term(&key, &found.answer.object.present(kind, time.now), term);
+            let term = if term.is_long() {
+                let live = found.answer.object.present(kind, time.now);
+                self.parse(&key, &live, move |source, key, live| source.whole_term(key, live, term)).await?
+            } else {
+                term
+            };
             self.page.bytes += term.as_bytes().len();
             self.terms.push(term.scalars());
         }
         let context = |key: &ObjectKey, object: &Object| found.context(key, kind.context(object, time));
         self.page.add(entry, key.key().clone(), &found.answer.object, kind, time.now, context);
+        Ok(())
     }
 
     fn time_limit(&self) -> Option<Instant> {

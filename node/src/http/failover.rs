@@ -1,0 +1,20 @@
+//! The header `X-Starling-Failover`, by which a client says that it prefers another region.
+
+use hyper::header::HeaderName;
+use hyper::http::request::Parts;
+
+use crate::http::Api;
+use crate::http::error::HttpError;
+use crate::http::headers::single;
+use crate::http::target::bucket_of;
+
+const FAILOVER: HeaderName = HeaderName::from_static("x-starling-failover");
+
+/// Refuses a request that has failed over to this region, unless its bucket is linked.
+pub fn check_failover(api: &Api, head: &Parts) -> Result<(), HttpError> {
+    let is_failover: Result<bool, _> = single(&head.headers, &FAILOVER)?.map_or(Ok(false), str::parse);
+    if !is_failover.map_err(|_| HttpError::invalid("X-Starling-Failover is true or false"))? {
+        return Ok(());
+    }
+    api.node.coordinator.check_failover(&bucket_of(&head.uri)?).map_err(|error| HttpError::of(&api.node, error))
+}
