@@ -20,6 +20,7 @@ use starling_core::report::Refusal;
 use starling_core::ring::Ring;
 use starling_core::strict::{BusyState, Involvement};
 use starling_core::table_fence::Fence;
+use starling_core::transaction::Transaction;
 use starling_core::tree::Position;
 
 use crate::change_log::{Feeds, Reserved};
@@ -281,8 +282,10 @@ impl<'a> RecordBatch<'a> {
             }
             gc_index::replace(&mut batch, key, before.gc_reason, after.gc_reason);
             unfinished_index::replace(&mut batch, key, before.is_unfinished, after.is_unfinished);
-            has_transactions |=
-                record.as_ref().is_some_and(|record| Involvement::of(&record.object) != Involvement::None);
+            let involvement = record.as_ref().map_or(Involvement::None, |record| Involvement::of(&record.object));
+            // A name that a restore has brought is no transaction of this cluster.
+            let is_only_name = involvement == Involvement::Finished && Transaction::names_are_stored_in(name.bucket());
+            has_transactions |= involvement != Involvement::None && !is_only_name;
             if name.bucket().is_table_catalog() {
                 self.shared.acceptor.has_table_catalog.store(true, Ordering::Relaxed);
                 meta::write_has_table_catalog(&mut batch);

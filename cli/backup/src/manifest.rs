@@ -62,6 +62,17 @@ pub(crate) struct Manifest {
     pub earlier_tables: TableHistory,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole: Option<Whole>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transaction_names: Option<NamesPart>,
+}
+
+/// What a point has of the names of transactions. Only a point with a new cut reads them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NamesPart {
+    /// Where the feed of the names continues.
+    pub cursor: String,
+    /// The names that earlier points of the generation may lack.
+    pub files: Vec<DataFile>,
 }
 
 /// The proof that a point has each transaction completely or not at all.
@@ -180,9 +191,10 @@ impl Manifest {
         }
     }
 
-    /// The files of the buckets.
+    /// The files of the buckets, and of the names of transactions.
     pub fn files(&self) -> impl Iterator<Item = &DataFile> {
-        self.buckets.values().flat_map(BucketPart::files)
+        let of_names = self.transaction_names.iter().flat_map(|part| &part.files);
+        self.buckets.values().flat_map(BucketPart::files).chain(of_names)
     }
 
     /// Whether the point by itself splits no transaction.
@@ -355,6 +367,14 @@ mod tests {
         assert_eq!(format_for(parts.keys()), 2);
         let ring = PartitionCount::try_from(256_u32).unwrap();
         assert_eq!(home_partition(parts.keys().next().unwrap(), ring), Some(0x50));
+    }
+
+    /// Backups contain this JSON. If this test fails, fix the code and not the test.
+    #[test]
+    fn the_names_of_transactions_are_read_and_written_unchanged() {
+        let json = r#"{"cursor":"c","files":[{"name":"g/data/1","bytes":2,"checksum":"3","plain_bytes":4,"records":5,"partitions":[0,7]}]}"#;
+        let part: NamesPart = serde_json::from_str(json).unwrap();
+        assert_eq!(serde_json::to_string(&part).unwrap(), json);
     }
 
     #[test]

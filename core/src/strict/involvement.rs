@@ -1,12 +1,13 @@
 //! Inspects the [transaction](crate::transaction) state of a stored object, for stores, indexes and feeds.
 
 use super::ballot::{RECEIPTS, VALUE};
-use super::register::{Bookkeeping, CUT_FORMAT, decode_bookkeeping};
+use super::register::{Bookkeeping, CUT_FORMAT, decode_bookkeeping, sibling};
 use super::{Register, Version};
 use crate::clock::{Clock, Dot};
 use crate::codec::DecodeError;
 use crate::cut::Mark;
 use crate::fault::{self, Fault};
+use crate::ids::RequestId;
 use crate::object::{Object, Sibling};
 use crate::request::ValueHash;
 use crate::transaction::{Decisions, Intent, Obstacle, Owner, Reply};
@@ -91,6 +92,14 @@ impl Register {
         let mut decisions = decode_bookkeeping(home.siblings().get(1)?).ok()?.decisions;
         decisions.expire_name(now);
         decisions.named_verdict(digest)
+    }
+
+    /// How scans and feeds show the home of a name, so that a backup can save the name. The result must not be stored.
+    pub fn with_name_as_value(home: Object) -> Object {
+        let [current, second] = home.siblings() else { return home };
+        let name = decode_bookkeeping(second).ok().and_then(|found| found.decisions.name_as_value());
+        let Some(name) = name else { return home };
+        Register::with_value(&home, Some(sibling(RequestId(0), name, current.stamp.wall())))
     }
 
     /// The attempt whose intent may change the value.

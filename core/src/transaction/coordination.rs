@@ -110,7 +110,7 @@ impl Answer {
     }
 
     fn of_earlier_commit(attempt: AttemptId, last_restore: Option<WallTime>) -> Answer {
-        if Some(attempt.date) <= last_restore {
+        if Some(attempt.date) <= last_restore || attempt.nonce == AttemptId::RESTORED {
             Answer::CommittedBeforeRestore
         } else {
             Answer::Committed { repeated: true }

@@ -5,10 +5,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{AttemptId, Decide, Fate, Proposal, Reply};
+use crate::codec;
 use crate::cut::CutId;
 use crate::expiry::CLOCK_PRECISION;
 use crate::fault::{self, Fault};
 use crate::name::ObjectKey;
+use crate::object::Value;
 use crate::strict::{Ballot, MIN_RETRY_WINDOW, Moment, Receipts};
 use crate::wall::WallTime;
 
@@ -102,6 +104,12 @@ impl Decisions {
     pub fn named_verdict(&self, digest: u64) -> Option<Reply> {
         let NamedVerdict { digest: of_name, verdict, .. } = self.named?;
         Some(if of_name == digest { Reply::Decided(Ok(verdict)) } else { Reply::NameInUse(verdict) })
+    }
+
+    /// The verdict of a name, for a [backup](super::SavedName). The value expires with the name.
+    pub fn name_as_value(&self) -> Option<Value> {
+        let NamedVerdict { digest, verdict, until } = self.named?;
+        Some(Value::live(codec::encode(&(digest, verdict)).into()).expiring_at(until))
     }
 
     pub fn add_verdict(&mut self, decide: &Decide, verdict: Verdict, moment: &Moment) {

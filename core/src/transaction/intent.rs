@@ -48,6 +48,11 @@ pub enum Fate {
     ApplyAfter(Ballot, CutId),
 }
 
+impl AttemptId {
+    /// The nonce of a commit that comes from a [backup](super::SavedName). The backup may lack the writes of that commit.
+    pub(super) const RESTORED: u64 = u64::from_be_bytes(*b"restored");
+}
+
 impl Fate {
     pub fn applying(ballot: Ballot, cut: Option<CutId>) -> Fate {
         cut.map_or(Fate::Apply(ballot), |cut| Fate::ApplyAfter(ballot, cut))

@@ -24,6 +24,7 @@ mod decisions;
 mod intent;
 mod read;
 mod request;
+mod saved_name;
 mod step;
 
 pub use self::cleanup::{Cleanup, Obstacle};
@@ -36,4 +37,5 @@ pub use self::read::{Chosen, KeyRead, Observation, Snapshot, SnapshotProgress};
 pub use self::request::{
     Action, InvalidTransaction, MAX_BYTES, MAX_KEYS, MAX_NAME_BYTES, NAMES_BUCKET, NameHomes, Transaction,
 };
+pub use self::saved_name::SavedName;
 pub use self::step::{Call, Decide, Proposal, Reply, Step, Turn};

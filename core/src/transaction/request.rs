@@ -143,8 +143,7 @@ impl Transaction {
         if !(1..=MAX_NAME_BYTES).contains(&name.len()) {
             return Err(InvalidTransaction::Name);
         }
-        let bucket =
-            BucketName::from_str(NAMES_BUCKET).expect("the name is valid").with_type(BucketType::OrderedStrict);
+        let bucket = Transaction::names_bucket();
         // Without the hash, names such as `order/19` would all be in one group.
         let home = ObjectKey::new(bucket, format!("{:032x}", xxh3_128(name.as_bytes()))).expect("the key is short");
         Ok(Transaction { name: Some(Name { home, other_home: None, holds_for, binds_failures: true }), ..self })
@@ -173,6 +172,11 @@ impl Transaction {
 
     pub fn is_named(&self) -> bool {
         self.name.is_some()
+    }
+
+    /// The bucket with the homes of named transactions.
+    pub fn names_bucket() -> BucketName {
+        BucketName::from_str(NAMES_BUCKET).expect("the name is valid").with_type(BucketType::OrderedStrict)
     }
 
     /// Whether this is the bucket with the homes of named transactions.

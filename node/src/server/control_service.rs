@@ -22,6 +22,7 @@ use starling_core::ring::{Epoch, LogEntry};
 use starling_core::rollback::Watermark;
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
+use starling_core::transaction::SavedName;
 use starling_core::tree::{Branch, Sum};
 use starling_core::wall::{Lifetime, WallTime};
 use starling_proto::access::{
@@ -42,7 +43,8 @@ use starling_proto::cut::Opening;
 use starling_proto::data::RequestError;
 use starling_proto::problems::NodeProblem;
 use starling_proto::region::{
-    Directions, Heartbeat, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest, UploadId, UploadPart,
+    Directions, Heartbeat, MarkOptions, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest, UploadId,
+    UploadPart,
 };
 use starling_proto::rollback::Audited;
 use starling_proto::trace::{Span, Trace};
@@ -277,6 +279,14 @@ impl ControlService for Control {
         self.node.coordinator.has_run_transactions(&self.request()?, &buckets).await.map_err(unavailable)
     }
 
+    async fn restore_names(self, names: Vec<SavedName>) -> Result<(), ControlError> {
+        let restored = self.node.transactions.restore_names(&self.request()?, &names).await;
+        restored.map_err(|error| match error {
+            RequestError::Invalid(reason) => ControlError::Invalid(reason),
+            error => ControlError::Waiting(error.to_string()),
+        })
+    }
+
     async fn open_cut(self, buckets: Vec<BucketName>, joins_after: Option<CutId>) -> Result<Opening, ControlError> {
         self.node.coordinator.open_cut(&self.request()?, &buckets, joins_after).await.map_err(unavailable)
     }
@@ -409,12 +419,11 @@ impl ControlService for Control {
     }
 
     async fn mark_copied(self, bucket: BucketName) -> Result<bool, ControlError> {
-        let is_linked = self.node.regions.mark_copied(bucket.clone()).await?;
-        if bucket.properties().uses_paxos() || bucket.properties().has_counters() {
-            // Any member may get the repetition of a transaction, or of an import of counters.
-            // Gossip brings the mark to the members that do not answer.
-            self.node.bucket_config.sync_members(&bucket).await?;
-        }
+        let now = self.node.cluster.expiry_time().now;
+        let is_linked = self.node.regions.mark_restored(bucket.clone(), Some(now)).await?;
+        // Any member may get the repetition of a write, or of an import of counters. Gossip brings the mark to the members
+        // that do not answer.
+        self.node.bucket_config.sync_members(&bucket).await?;
         Ok(is_linked)
     }
 
@@ -431,9 +440,14 @@ impl ControlService for Control {
         Ok(self.node.regions.drain_to(from).await)
     }
 
-    async fn link_copied(self, from: RegionId, buckets: Vec<BucketName>) -> Result<(), RegionError> {
+    async fn link_copied(
+        self,
+        from: RegionId,
+        buckets: Vec<BucketName>,
+        options: MarkOptions,
+    ) -> Result<(), RegionError> {
         self.gateway(from)?;
-        self.node.regions.adopt_marks(from, buckets).await
+        self.node.regions.adopt_marks(from, buckets, &options.times).await
     }
 
     async fn link_inventory(self, buckets: Patterns) -> Result<Inventory, RegionError> {

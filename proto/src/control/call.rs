@@ -32,6 +32,7 @@ use starling_core::ring::{Epoch, LogEntry};
 use starling_core::rollback::Watermark;
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
+use starling_core::transaction::SavedName;
 use starling_core::tree::{Branch, Sum};
 use starling_core::wall::WallTime;
 
@@ -44,7 +45,8 @@ use crate::access::{
 use crate::cut::Opening;
 use crate::problems::NodeProblem;
 use crate::region::{
-    Directions, Heartbeat, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest, UploadId, UploadPart,
+    Directions, Heartbeat, MarkOptions, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest, UploadId,
+    UploadPart,
 };
 use crate::rollback::Audited;
 use crate::trace::Span;
@@ -160,6 +162,10 @@ calls! {
     /// Whether the cluster has ever run a transaction. None if some member is too old to tell.
     94 => fn has_run_transactions(buckets: Vec<BucketName>) -> Result<Option<bool>, ControlError> {
         needs: buckets.first().cloned().map_or(Admin, Need::List)
+    }
+    /// Gives these names of transactions their verdicts from a backup.
+    125 => fn restore_names(names: Vec<SavedName>) -> Result<(), ControlError> {
+        needs: Operate, audit: format!("restore {} names of transactions", names.len())
     }
     /// Opens a cut, or joins the open cut if it is later than `joins_after`. Then runs the barrier.
     95 => fn open_cut(buckets: Vec<BucketName>, joins_after: Option<CutId>) -> Result<Opening, ControlError> {
@@ -297,7 +303,8 @@ calls! {
     /// This region's part of [`drain_links`].
     83 => fn link_drain(from: RegionId) -> Result<Option<String>, RegionError> { needs: Login }
     /// Passes on the marks of [`mark_copied`].
-    84 => fn link_copied(from: RegionId, buckets: Vec<BucketName>) -> Result<(), RegionError> { needs: Login }
+    84 => fn link_copied(from: RegionId, buckets: Vec<BucketName>) [options: MarkOptions]
+        -> Result<(), RegionError> { needs: Login }
     /// Returns how many bytes of the upload the gateway holds now: 0 if it has no room.
     85 => fn link_upload(from: RegionId, part: UploadPart) -> Result<usize, RegionError> { needs: Login }
     /// Like [`link_ship`], for the object of a complete upload.

@@ -43,6 +43,29 @@ async fn a_repetition_fails_if_a_restore_may_have_undone_its_commit() {
     assert_eq!(refused.header("X-Starling-Error"), "request_forgotten");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_applies_no_restored_transaction_again() {
+    let ((_old, in_old), (_new, in_new)) = tokio::join!(Cli::with_nodes(1), Cli::with_nodes(1));
+    let target = in_old.0.home().join("backups").display().to_string();
+    let delivery = |name: &str| format!("transact --name {name} --add stock figs 5");
+    let sale = "transact --name sale --add stock figs -7 --min 0";
+    in_old.refuses(6, sale, "out of bounds");
+    // The first point scans the names, and the later points read their feed.
+    for name in ["monday", "tuesday", "wednesday"] {
+        in_old.json(0, &delivery(name));
+        in_old.json(0, &format!("backup create {target}"));
+    }
+    in_old.json(0, &delivery("thursday"));
+
+    in_new.json(0, &format!("restore {target}"));
+    for name in ["monday", "tuesday", "wednesday"] {
+        in_new.refuses(4, &delivery(name), "before a restore");
+    }
+    in_new.refuses(6, sale, "out of bounds");
+    assert_eq!(in_new.json(0, &delivery("thursday"))["repeated"], false);
+    assert_eq!(in_new.text(0, "strict get stock figs --raw"), "20");
+}
+
 fn check_failures(cli: &Cli) {
     assert_eq!(cli.text(0, "transact --add stock figs 5 --put stock tea many"), "committed 2 actions\n");
     for (code, kind, action, cause) in [

@@ -259,6 +259,9 @@ impl Cutting {
             return Ok(Err(reason));
         }
         follower.finish().await?;
+        if let Err(reason) = reading.save_names(control, &ends).await? {
+            return Ok(Err(reason));
+        }
         reading.save_befores(befores, opened).await.map(|()| Ok(cut.id))
     }
 }

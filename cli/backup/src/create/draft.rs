@@ -114,6 +114,7 @@ pub(super) fn first_point(scope: &Scope, began: WallTime) -> Manifest {
         is_list_partial: false,
         earlier_tables: TableHistory::default(),
         whole: None,
+        transaction_names: None,
     }
 }
 
@@ -126,6 +127,9 @@ pub(super) fn point_after(name: &str, parent: &Manifest) -> Manifest {
         part.changes.clear();
         part.before.clear();
         part.saved_in.get_or_insert_with(|| name.to_owned());
+    }
+    if let Some(names) = &mut next.transaction_names {
+        names.files.clear();
     }
     next
 }

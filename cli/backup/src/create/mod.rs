@@ -3,7 +3,7 @@
 //! 1. List the buckets (`buckets.rs`), and turn their feeds on. A bucket that appears later is found by the next point.
 //! 2. Scan each bucket that the parent does not have (`scanning.rs`), and follow all feeds meanwhile (`reading.rs`).
 //! 3. Read the feeds until they have caught up (`following.rs`). If a feed has a gap, scan that bucket again.
-//! 4. If it is due, make the point whole (`cutting.rs`).
+//! 4. If it is due, make the point whole (`cutting.rs`), and save the names of transactions (`names.rs`).
 //! 5. Check that no table was deleted meanwhile (`tables.rs`).
 //! 6. Write the definitions, and then the manifest.
 //!
@@ -15,6 +15,7 @@ mod cutting;
 mod draft;
 mod following;
 mod marks;
+mod names;
 mod pace;
 mod reading;
 mod record;

@@ -15,6 +15,7 @@ use starling_core::name::ObjectKey;
 use starling_core::options::NoOptions;
 use starling_core::quorum::Level;
 use starling_core::strict::{Involvement, Register};
+use starling_core::transaction::Transaction;
 use starling_proto::bulk::MAX_BULK_BYTES;
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::data::{GetRequest, RequestError};
@@ -144,7 +145,7 @@ impl Feed {
     fn note_state(
         &self,
         key: ObjectKey,
-        found: Result<Found, RequestError>,
+        mut found: Result<Found, RequestError>,
         round: &mut Round<'_>,
         states: &mut KeyStates,
     ) {
@@ -157,6 +158,11 @@ impl Feed {
             }
         }
         let passed = found.as_ref().map(|found| Register::resolved_clock(&found.answer.object)).unwrap_or_default();
+        if let Ok(found) = &mut found
+            && Transaction::names_are_stored_in(key.bucket())
+        {
+            found.answer.object = Register::with_name_as_value(std::mem::take(&mut found.answer.object));
+        }
         match found.and_then(|found| found.into_reply(&client_key(&key), &self.cluster.expiry_time(), MAX_LARGE_BYTES))
         {
             Ok(reply) => {

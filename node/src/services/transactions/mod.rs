@@ -8,10 +8,12 @@
 //! | `snapshot.rs` | reads several keys at one instant |
 //! | `sweeper.rs` | finishes the transactions of dead coordinators |
 //! | `marks.rs` | closes the cuts of backups, and removes their marks |
+//! | `saved_names.rs` | restores the names of transactions from a backup |
 
 mod coordinate;
 mod marks;
 mod request;
+mod saved_names;
 mod snapshot;
 mod sweeper;
 

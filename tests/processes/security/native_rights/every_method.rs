@@ -198,6 +198,7 @@ impl Right {
             | "restore_copies"
             | "change_link"
             | "unfinished_transactions"
+            | "restore_names"
             | "reopen_partitions" => Right::Operate,
             "accounts" | "export_accounts" | "change_access" | "create_access_key" | "link_region"
             | "unlink_region" | "region_tail" => Right::Admin,

@@ -29,6 +29,8 @@ use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::paging::PageState;
+use starling_core::strict::Register;
+use starling_core::transaction::Transaction;
 use starling_proto::data::{ListingOptions, RequestError};
 use starling_proto::scan::{ScanPage, ScanRequest};
 use starling_storage::store::scans::{ScanStep, Scanned};
@@ -81,7 +83,7 @@ impl Coordinator {
                 break;
             }
             let has_warned = read.state.may_be_incomplete();
-            let scanned = match in_time(clock.limit(has_advanced), read.records(&step)).await {
+            let mut scanned = match in_time(clock.limit(has_advanced), read.records(&step)).await {
                 Ok(scanned) => scanned,
                 // The entries so far are valid. The next request begins with this step.
                 Err(_) if has_advanced => break,
@@ -91,6 +93,11 @@ impl Coordinator {
             // Only the step that sets the warning waits for silent members. That wait must not use up the page's time.
             if read.state.may_be_incomplete() && !has_warned {
                 clock = page_clock(&read.request);
+            }
+            if Transaction::names_are_stored_in(&step.bucket) {
+                for (_, home) in &mut scanned.records {
+                    *home = Register::with_name_as_value(std::mem::take(home));
+                }
             }
             let ring = &read.request.ring;
             let kind = ValueKind::of_bucket(ring.read(), &step.bucket);
