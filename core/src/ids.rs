@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::fault::{self, Fault};
 use crate::wall::WallTime;
@@ -78,6 +78,13 @@ impl RequestId {
     #[doc(hidden)]
     pub fn undated(hash: u128) -> RequestId {
         RequestId(hash | 1 << 127)
+    }
+
+    /// The id under which keys remember this undated id of a user. Other users may choose the same id.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_user(self, user: &str) -> RequestId {
+        RequestId::undated(xxh3_128(&[&self.0.to_le_bytes()[..], user.as_bytes()].concat()))
     }
 
     /// None if the id is not [dated](RequestId::dated).
@@ -160,6 +167,12 @@ mod tests {
         assert_eq!(id.to_string(), "0000000000ff1234");
         assert_eq!(id.to_string().parse::<NodeId>(), Ok(id));
         assert!("n1".parse::<NodeId>().is_err());
+    }
+
+    /// Keys remember this id. If this test fails, fix the code and not the test.
+    #[test]
+    fn the_id_of_a_user_is_frozen() {
+        assert_eq!(RequestId(1).of_user("north").to_string(), "e4b35f5b81d14725ed1619e4bd193b79");
     }
 
     fn run(counter: u64, nonce: u64) -> Run {

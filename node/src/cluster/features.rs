@@ -31,14 +31,14 @@ impl Cluster {
         self.common_features().is_some_and(|common| common.include(features))
     }
 
-    /// Where the names of users' transactions are decided.
-    pub(crate) fn name_homes(&self) -> NameHomes {
+    /// Whether users still share the names of transactions, or their own request ids. Each of these is in use for `ttl`.
+    pub(crate) fn name_homes(&self, ttl: Duration) -> NameHomes {
         let since_shared = lock(&self.upgrade.shared_names_seen).elapsed();
         // A client without a login uses the shared homes, and may repeat its transaction after it has got credentials.
         let admits_anonymous = self.config.security.mode == TlsMode::Prefer;
         if !self.all_members_have(Features::NAMES_PER_USER) {
             NameHomes::Shared
-        } else if admits_anonymous || since_shared < self.config.transaction_name_ttl + SHARED_NAMES_MARGIN {
+        } else if admits_anonymous || since_shared < ttl + SHARED_NAMES_MARGIN {
             NameHomes::Moving
         } else {
             NameHomes::PerUser

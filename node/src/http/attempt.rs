@@ -62,6 +62,7 @@ impl Attempt {
         put.options.first_attempt = self.is_first();
         put.options.is_retry = self.says_retry && self.source != IdSource::Node;
         put.options.keeps_receipt = self.source == IdSource::User;
+        put.options.is_own_id = self.id.date().is_none();
         put
     }
 

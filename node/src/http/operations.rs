@@ -152,7 +152,7 @@ impl HttpOperation {
 
     /// The result has the sum of an add, or the token of a lock.
     async fn send(&self, operation: Operation) -> Result<PutReplyOptions, HttpError> {
-        let HttpOperation { api, head, key, .. } = self;
+        let HttpOperation { api, who, head, key, .. } = self;
         let attempt = Attempt::of(api, &head.headers)?;
         let value = Value::new(Bytes::new(), None, Metadata::default());
         let mut put = PutRequest { ttl: self.ttl, ..attempt.put(key.clone(), value) };
@@ -160,6 +160,8 @@ impl HttpOperation {
         let (trace, timeout) = (api.trace(&head.headers), self.timeout);
         let call = Call { verb: Verb::Update, level: Level::Default, key: Some(key), trace, timeout };
         let work = |request| async move {
+            let separated = api.node.coordinator.separate_id(&request, who.caller.name(), &mut put).await;
+            separated.map_err(|error| api.error_in(key.bucket(), error))?;
             let written = Arc::clone(&api.node.coordinator).put(request, put, None).await;
             written
                 .map(|written| (written.options, written.replicas))

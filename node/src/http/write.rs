@@ -30,7 +30,6 @@ use starling_core::strict::{Precondition, Version};
 use starling_core::wall::WallTime;
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError, Ttl};
 use starling_proto::region::REGIONS_NOT_MET;
-use xxhash_rust::xxh3::xxh3_128;
 
 use crate::http::attempt::Attempt;
 use crate::http::body::Limit;
@@ -41,6 +40,7 @@ use crate::http::guard::Authorized;
 use crate::http::headers::{
     self, EXPIRES_AT, IDEMPOTENCY_KEY, IF_NOT_MODIFIED, SIBLINGS, VCLOCK, context_value, value_of,
 };
+use crate::http::new_key::new_key;
 use crate::http::parameters::{Defaults, Parameters};
 use crate::http::representation::{SiblingsAs, Snapshot};
 use crate::http::target::{Query, bucket_of, key_of, path_of};
@@ -87,7 +87,7 @@ pub async fn create(
     let (head, body) = request.into_parts();
     let bucket = bucket_of(&head.uri)?;
     let attempt = Attempt::of(&api, &head.headers)?;
-    let name = new_key(attempt.id);
+    let name = new_key(&api, &who, &head.headers, &bucket, attempt.id).await?;
     let prefix =
         if head.uri.path().starts_with("/types/") && bucket.explicit_type().is_none() { "/types/default" } else { "" };
     let location = value_of(format!("{prefix}{}/keys/{name}", path_of(&bucket)));
@@ -243,6 +243,8 @@ impl<'a> HttpWrite<'a> {
         let bucket = api.defaults(&request, &self.key);
         let pr = self.parameters.pr_of_write(bucket);
         let mut put = self.put_request(bucket, value)?;
+        let separated = api.node.coordinator.separate_id(&request, who.caller.name(), &mut put).await;
+        separated.map_err(|error| self.error_for(api, who, error))?;
         let mut present = None;
         if self.key.bucket().properties().has_versions() {
             self.make_exact(&mut put)?;
@@ -386,11 +388,6 @@ impl<'a> HttpWrite<'a> {
         let values = Some(snapshot.values()).filter(|values| !values.is_empty())?;
         snapshot.respond(&values, SiblingsAs::accepted_by(self.headers), &api.outgoing).ok()
     }
-}
-
-/// The key for a POST that names none. It is derived from the request id, so a repeated request creates only one object.
-pub fn new_key(id: RequestId) -> String {
-    format!("{:032x}", xxh3_128(&id.0.to_le_bytes()))
 }
 
 /// Refuses the conditions of a write of a typed key. If they were ignored, the write would be unconditional.

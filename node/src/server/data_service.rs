@@ -138,7 +138,7 @@ impl Data {
         puts: Vec<PutRequest>,
     ) -> Result<Results<PutReply>, RequestError> {
         let asked: Vec<AskedPut> = puts.iter().map(AskedPut::of).collect();
-        let written = Arc::clone(&self.node.coordinator).put_many(request, puts).await?;
+        let written = Arc::clone(&self.node.coordinator).put_many_of(request, self.caller.name(), puts).await?;
         let (mut written, mut results) = (written.into_iter(), Vec::with_capacity(asked.len()));
         for run in asked.chunk_by(|one, next| one.key.bucket() == next.key.bucket()) {
             let may_read = self.node.security.may_read(&self.caller, run[0].key.bucket());
@@ -298,7 +298,7 @@ impl DataService for Data {
         read.map_err(|error| self.with_retry_time(error))
     }
 
-    async fn put(self, context: CallContext, put: PutRequest) -> Result<PutReply, RequestError> {
+    async fn put(self, context: CallContext, mut put: PutRequest) -> Result<PutReply, RequestError> {
         let verb = match put.options.update {
             Some(_) => Verb::Update,
             None if put.options.operation.is_some() => Verb::Update,
@@ -311,7 +311,10 @@ impl DataService for Data {
             tracing::debug_span!(parent: self.node.cluster.tasks.span(), "put", request = %put.request_id, %trace);
         let (coordinator, asked) = (Arc::clone(&self.node.coordinator), AskedPut::of(&put));
         let written = match coordinator.request(trace, context.deadline) {
-            Ok(request) => coordinator.put(request, put, None).instrument(span).await,
+            Ok(request) => match coordinator.separate_id(&request, self.caller.name(), &mut put).await {
+                Ok(()) => coordinator.put(request, put, None).instrument(span).await,
+                Err(error) => Err(error),
+            },
             Err(not_serving) => Err(not_serving.into()),
         };
         let written = self.for_caller(&asked, self.node.security.may_read(&self.caller, asked.key.bucket()), written);

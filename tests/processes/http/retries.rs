@@ -3,9 +3,10 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
-use starling_tests::{Cluster, Http, PATIENT_NODES, Reply};
+use starling_tests::{Cluster, Http, PATIENT_NODES, Reply, Starling};
 
 use super::{ALICE, KIND, VCLOCK};
+use crate::typed_commands::Cli;
 
 const ID: &str = "Idempotency-Key";
 const FIRST: (&str, &str) = ("X-Starling-First-Attempt", "true");
@@ -76,6 +77,36 @@ async fn the_idempotency_key_of_a_user_is_remembered_from_its_first_attempt() {
     cluster.http(2).send("POST", VIEWS, &order, "100").await.expect(204);
     http.get(ALICE).await.expect(404);
     assert_eq!(http.get(VIEWS).await.json()["value"], 112);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repetition_fails_if_a_restore_may_have_undone_its_write() {
+    let cluster = Cluster::start_with_flags(1, &PATIENT_NODES).await;
+    let cli = Cli(Starling::of(&cluster));
+    let http = cluster.http(1);
+    let target = cli.0.home().join("backups").display().to_string();
+    let kept = || http.send("PUT", "/buckets/carts/keys/bob", &[(ID, "kept")], "tea");
+    kept().await.expect(204);
+    http.send("POST", VIEWS, &[], "1").await.expect(204);
+    cli.json(0, &format!("backup create {target}"));
+    // Each restore counts, and not only the first.
+    for id in [dated_id(1), "order-17".to_owned(), "0123456789abcdef0123456789abcdef".to_owned()] {
+        let first = [(ID, id.as_str()), FIRST];
+        let headers = if id.starts_with("57a1d0c5") { &first[..] } else { &first[..1] };
+        let writes = [("PUT", ALICE), ("POST", VIEWS)];
+        for (method, path) in writes {
+            http.send(method, path, headers, "5").await.expect(204);
+            http.send(method, path, &[(ID, &id)], "5").await.expect(204);
+        }
+        cli.json(0, &format!("restore {target} --replace -y"));
+        for (method, path) in writes {
+            let refused = http.send(method, path, &[(ID, &id)], "5").await.expect_saying(409, "before a restore");
+            assert_final(refused, "request_forgotten");
+        }
+    }
+    kept().await.expect(204);
+    http.get(ALICE).await.expect(404);
+    assert_eq!(http.get(VIEWS).await.json()["value"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

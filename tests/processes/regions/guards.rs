@@ -69,6 +69,26 @@ async fn an_unlinked_region_returns_neither_to_an_empty_region_nor_through_one()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn each_restore_renews_the_mark_in_the_linked_regions() {
+    let (eu, us) = linked_pair((1, 1)).await;
+    let carts: BucketName = "carts".parse().unwrap();
+    let mark_in = async |cluster: &Cluster| {
+        let settings = cluster.control(1).await.unwrap().settings(LIMIT).await.unwrap();
+        settings.restored_at(&carts)
+    };
+    for _ in 0..2 {
+        let before = mark_in(&eu).await;
+        ask(&eu, call::mark_copied(carts.clone())).await.unwrap();
+        let marked = mark_in(&eu).await;
+        assert!(marked > before);
+        eventually("us has the mark", || async {
+            if mark_in(&us).await >= marked { Ok(()) } else { Err("its mark is older".to_owned()) }
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_tail_holds_back_the_counters_that_were_rescued_by_an_import() {
     let ((eu, in_eu), (us, in_us)) = tokio::join!(Cli::with_nodes(1), Cli::with_nodes(1));
     link_both(&eu, &us).await;

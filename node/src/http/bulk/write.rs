@@ -140,7 +140,7 @@ impl BulkWrite<'_> {
             Vec::new()
         } else {
             Arc::clone(&self.api.node.coordinator)
-                .put_many(request, valid)
+                .put_many_of(request, self.who.caller.name(), valid)
                 .await
                 .map_err(|error| self.api.error(error))?
         };

@@ -25,9 +25,10 @@ use crate::http::datatypes::{counter_of, data_type_of};
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
 use crate::http::headers::{self, IDEMPOTENCY_KEY, TTL_IGNORED, VCLOCK, value_of};
+use crate::http::new_key::new_key;
 use crate::http::parameters::Parameters;
 use crate::http::target::{Query, bucket_of, key_of, path_of};
-use crate::http::write::{check_unconditional, delete_with, new_key, with_retry_advice};
+use crate::http::write::{check_unconditional, delete_with, with_retry_advice};
 use crate::http::{Answer, Api};
 use crate::services::coordinator::{Request, without_read_results};
 use crate::support::telemetry::labels::Verb;
@@ -66,7 +67,7 @@ pub async fn create(
     let (head, body) = request.into_parts();
     let bucket = bucket_of(&head.uri)?;
     let attempt = Attempt::of(&api, &head.headers)?;
-    let name = new_key(attempt.id);
+    let name = new_key(&api, &who, &head.headers, &bucket, attempt.id).await?;
     let location = value_of(format!("{}/datatypes/{name}", path_of(&bucket)));
     let key = ObjectKey::new(bucket, name).map_err(HttpError::invalid)?;
     let update = HttpUpdate::new(key, attempt, Query::of(&head.uri), &head.headers)?;
@@ -135,7 +136,7 @@ impl<'a> HttpUpdate<'a> {
         let may_read = api.node.security.may_read(&who.caller, self.key.bucket());
         let (level, timeout) = (self.parameters.w, self.parameters.timeout);
         let call = Call { verb: Verb::Update, level, key: Some(&self.key), trace: api.trace(self.headers), timeout };
-        let written = api.call(call, |request| self.call_coordinator(api, request, &input, may_read)).await;
+        let written = api.call(call, |request| self.call_coordinator(api, who, request, &input, may_read)).await;
         let audit = |_: &HttpError| api.node.security.audit_context(&who.caller, &self.key, input.context.as_ref());
         let advise = if input.update.has_increments() { with_confirm_advice } else { with_retry_advice };
         written.inspect_err(audit).map_err(|error| advise(error, self.attempt.id))
@@ -144,6 +145,7 @@ impl<'a> HttpUpdate<'a> {
     async fn call_coordinator(
         &self,
         api: &Api,
+        who: &Authorized,
         request: Request,
         input: &Input,
         may_read: bool,
@@ -153,6 +155,7 @@ impl<'a> HttpUpdate<'a> {
         let Parameters { pr, pw, ttl, .. } = self.parameters;
         let (value, context) = (Value::new(input.update.encode(), None, Metadata::default()), input.context.clone());
         let mut put = PutRequest { context, w, pw, r, ttl, ..self.attempt.put(self.key.clone(), value) };
+        api.node.coordinator.separate_id(&request, who.caller.name(), &mut put).await.map_err(failed)?;
         if self.parameters.has_own_pr() && put.context.is_none() && input.update.has_removals() {
             let snapshot = api.read(ReadFor::Write, &request, &self.key, r, pr).await.map_err(failed)?;
             put.context = (!snapshot.has_attempt_of(&put)).then(|| snapshot.whole_context());

@@ -40,6 +40,9 @@ pub(super) struct WriteTerms {
     updates: Option<DataType>,
     /// Whether the reply needs the clock, because the write waits for other regions.
     returns_clock: bool,
+    /// Whether a repetition fails if a restore may have undone the write. Imports and restores repeat their own writes on
+    /// purpose, and read the key themselves.
+    heeds_restores: bool,
     w: Level,
     pw: Level,
     quorum: Quorum,
@@ -110,6 +113,7 @@ impl Coordinator {
         self.check_date_of_retry(&put, time.now)?;
         let updates = put.options.update.and(put.key.bucket().properties().data_type());
         let returns_clock = put.options.regions.is_some_and(|regions| regions > 1);
+        let heeds_restores = (put.request_id.date().is_some() || put.has_own_id()) && !put.options.receipt_only;
         let mut seen = if put.options.receipt_only {
             self.recent_writes.context_of(&put.key, put.request_id)
         } else {
@@ -147,6 +151,7 @@ impl Coordinator {
                 time,
                 updates,
                 returns_clock,
+                heeds_restores,
                 w,
                 pw,
                 quorum,
@@ -159,7 +164,7 @@ impl Coordinator {
     pub(super) fn reply_to_put(
         &self,
         ring: &Ring,
-        WriteTerms { key, kind, request_id, time, updates, returns_clock, .. }: WriteTerms,
+        WriteTerms { key, kind, request_id, time, updates, returns_clock, heeds_restores, .. }: WriteTerms,
         (answer, minted): Decided,
     ) -> Result<PutReply, RequestError> {
         if let Some(minted) = &minted {
@@ -184,6 +189,9 @@ impl Coordinator {
                 Err(RequestError::WriteOutcomeUnknown { quorum, acknowledged, replicas })
             }
             (Verdict::Acknowledged, Some(Minted { object, how })) => {
+                if *how == Coordinated::Repeated && heeds_restores {
+                    self.check_not_undone(&key, object, request_id)?;
+                }
                 let live = object.present(kind, time.now);
                 let (seen, expiry) = match updates {
                     Some(_) => (Some(kind.context(object, &time)), PresentExpiry::of(&live).extended_in(object).into()),
@@ -206,7 +214,7 @@ impl Coordinator {
     }
 
     /// The bucket's defaults are applied again for each ring, because the number of replicas may have changed.
-    fn write_levels(&self, request: &Request, put: &PutRequest) -> (Level, Level) {
+    pub(super) fn write_levels(&self, request: &Request, put: &PutRequest) -> (Level, Level) {
         let copies = request.ring.read().replicas_of(put.key.bucket());
         let settings = self.cluster.bucket_settings(&put.key);
         (settings.w_for(put.w, copies), settings.pw_for(put.pw, copies))

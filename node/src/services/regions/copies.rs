@@ -1,8 +1,8 @@
 //! Marks the buckets that hold copies from a restore or an import, for [`LinkCheck`](starling_core::region::LinkCheck). A mark
 //! is a hidden setting of the bucket. It follows the copies into other regions, and is never removed. Each restore
-//! renews the mark of a strict bucket or a table, because repetitions of transactions compare their commits with its time.
+//! renews the mark, because a repetition compares the time of its write with the time of the mark.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -10,9 +10,10 @@ use starling_core::ids::NodeId;
 use starling_core::name::BucketName;
 use starling_core::region::{Patterns, RegionId};
 use starling_core::settings::{AnySetting, Changes, Settings};
+use starling_core::wall::WallTime;
 use starling_proto::call_within;
 use starling_proto::control::{ControlError, call};
-use starling_proto::region::RegionError;
+use starling_proto::region::{MarkOptions, RegionError};
 use starling_storage::SetError;
 
 use super::Regions;
@@ -25,16 +26,23 @@ const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 const MARKS_PER_CALL: usize = 64;
 
 impl Regions {
-    /// Returns whether the bucket is linked.
+    /// Marks a bucket that has no mark yet. Returns whether the bucket is linked.
     pub(crate) async fn mark_copied(&self, bucket: BucketName) -> Result<bool, ControlError> {
+        self.mark_restored(bucket, None).await
+    }
+
+    /// Like [`Regions::mark_copied`], but also renews a mark that is older than `at`.
+    pub(crate) async fn mark_restored(&self, bucket: BucketName, at: Option<WallTime>) -> Result<bool, ControlError> {
         let ring = self.cluster.serving_ring().map_err(|not| internal(not.reason))?;
         let is_linked = ring.mesh().buckets.include(&bucket);
-        let is_marked = self.cluster.store.settings().restored_buckets().any(|marked| *marked == bucket);
-        if is_marked && !bucket.properties().uses_paxos() {
+        let marked = self.cluster.store.settings().restored_at(&bucket);
+        if marked.is_some() && marked >= at {
             return Ok(is_linked);
         }
         let now = self.cluster.expiry_time().now;
-        let changes = Changes::from([(AnySetting::RESTORED.to_owned(), Some(now.0.to_string()))]);
+        // A mark in the future would make every repetition fail.
+        let at = at.map_or(now, |at| at.min(now));
+        let changes = Changes::from([(AnySetting::RESTORED.to_owned(), Some(at.0.to_string()))]);
         match self.cluster.store.change(move |store| store.set(&bucket, &changes, now)).await {
             Ok(_) => Ok(is_linked),
             Err(SetError::Invalid(error)) => Err(invalid(error)),
@@ -42,7 +50,12 @@ impl Regions {
         }
     }
 
-    pub(crate) async fn adopt_marks(&self, from: RegionId, buckets: Vec<BucketName>) -> Result<(), RegionError> {
+    pub(crate) async fn adopt_marks(
+        &self,
+        from: RegionId,
+        buckets: Vec<BucketName>,
+        times: &[WallTime],
+    ) -> Result<(), RegionError> {
         let ring = self.cluster.serving_ring().map_err(|not| unavailable(not.reason))?;
         let shared = ring.mesh().shared_with(from.origin).ok_or(RegionError::NotLinked)?;
         if buckets.len() > MARKS_PER_CALL || !buckets.iter().all(|bucket| shared.include(bucket)) {
@@ -50,23 +63,27 @@ impl Regions {
                 "a call marks at most {MARKS_PER_CALL} buckets, which are linked"
             )));
         }
-        for bucket in buckets {
-            self.mark_copied(bucket).await.map_err(unavailable)?;
+        for (at, bucket) in buckets.into_iter().enumerate() {
+            self.mark_restored(bucket, times.get(at).copied()).await.map_err(unavailable)?;
         }
         Ok(())
     }
 
-    /// Tells another region of each mark once.
+    /// Tells another region of each mark and each renewal once.
     pub(super) async fn send_marks(&self, remote: &Remote) {
-        let mut sent = BTreeSet::new();
+        let mut sent = BTreeMap::new();
         loop {
             remote.next_heartbeat().await;
             let session = remote.session(Purpose::Awaited).ok();
             let Some((session, ring)) = session.zip(self.cluster.store.ring()) else { continue };
-            let mut marks = marks_in(&self.cluster.store.settings(), &ring.mesh().buckets);
-            marks.retain(|bucket| session.terms.profile.buckets.include(bucket) && !sent.contains(bucket));
+            let mut marks = self.dated_marks(&ring.mesh().buckets);
+            marks.retain(|(bucket, at)| session.terms.profile.buckets.include(bucket) && sent.get(bucket) != Some(at));
             marks.truncate(MARKS_PER_CALL);
-            if !marks.is_empty() && remote.ask(&session, call::link_copied(session.own, marks.clone())).await.is_ok() {
+            if marks.is_empty() {
+                continue;
+            }
+            let (buckets, times) = marks.iter().cloned().unzip();
+            if remote.ask(&session, call::link_copied(session.own, buckets, MarkOptions { times })).await.is_ok() {
                 sent.extend(marks);
             }
         }
@@ -77,6 +94,12 @@ impl Regions {
         let ask = |node| tokio::time::timeout(SETTINGS_TIMEOUT, self.marks_of(node, among));
         let answers = join_all(self.live_members().into_iter().map(ask)).await;
         answers.into_iter().flat_map(|answer| answer.ok().flatten().unwrap_or_default()).collect()
+    }
+
+    fn dated_marks(&self, among: &Patterns) -> Vec<(BucketName, WallTime)> {
+        let settings = self.cluster.store.settings();
+        let dated = |bucket: BucketName| settings.restored_at(&bucket).map(|at| (bucket, at));
+        marks_in(&settings, among).into_iter().filter_map(dated).collect()
     }
 
     async fn marks_of(&self, node: NodeId, among: &Patterns) -> Option<Vec<BucketName>> {

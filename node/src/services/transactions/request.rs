@@ -62,7 +62,7 @@ impl Transactions {
         let Some(name) = asked.name.or(of_undated_id) else { return Ok(transaction) };
         let named = transaction.named(&name, self.cluster.config.transaction_name_ttl).map_err(invalid)?;
         Ok(match user {
-            Some(user) => named.of_user(user, self.cluster.name_homes()),
+            Some(user) => named.of_user(user, self.cluster.name_homes(self.cluster.config.transaction_name_ttl)),
             None => named,
         })
     }

@@ -68,6 +68,25 @@ impl Coordinator {
         }
     }
 
+    /// [`Coordinator::put_many`], after [`Coordinator::separate_id`] for each put.
+    pub(crate) async fn put_many_of(
+        self: Arc<Self>,
+        request: Request,
+        user: Option<&str>,
+        puts: Vec<PutRequest>,
+    ) -> Result<Results<PutReply>, RequestError> {
+        if user.is_none() || !puts.iter().any(PutRequest::has_own_id) {
+            return self.put_many(request, puts).await;
+        }
+        check_puts(&puts)?;
+        let separated = self.separate_ids(&request, user, puts).boxed().await;
+        let ready: Vec<PutRequest> = separated.iter().flatten().cloned().collect();
+        let written = if ready.is_empty() { Vec::new() } else { self.put_many(request, ready).boxed().await? };
+        let mut written = written.into_iter();
+        let result = |put: Result<PutRequest, _>| put.and_then(|_| written.next().expect("each put has a result"));
+        Ok(separated.into_iter().map(result).collect())
+    }
+
     /// [`Coordinator::put_forwarded`] for many puts.
     ///
     /// # Errors
@@ -79,6 +98,17 @@ impl Coordinator {
     ) -> Result<Results<PutReply>, RequestError> {
         check_puts(&puts)?;
         self.write_many(Origin::Peer, &request, puts).await
+    }
+
+    async fn separate_ids(
+        self: &Arc<Self>,
+        request: &Request,
+        user: Option<&str>,
+        puts: Vec<PutRequest>,
+    ) -> Results<PutRequest> {
+        let separate =
+            |mut put: PutRequest| async move { self.separate_id(request, user, &mut put).await.map(|()| put) }.boxed();
+        stream::iter(puts).map(separate).buffered(SINGLES_AT_ONCE).collect().await
     }
 
     async fn write_many(

@@ -19,6 +19,7 @@ use starling_proto::strict::{
 use super::{Absence, key_busy, majority, tally, unexpected_decision};
 use crate::services::coordinator::put::PresentExpiry;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
+use crate::services::coordinator::restores::applied_before_restore;
 use crate::services::coordinator::table_items::no_such_table;
 use crate::services::coordinator::{Coordinator, Request, invalid};
 
@@ -115,9 +116,7 @@ impl Coordinator {
         if date.unwrap_or(earliest) > restored {
             return Ok(());
         }
-        let message = "this write was applied before a restore, which may have undone it: read the key, and send a new \
-                       write with a new id if the change is gone";
-        Err(RequestError::other(REQUEST_FORGOTTEN, Effect::OutcomeUnknown, message.to_owned()))
+        Err(applied_before_restore())
     }
 
     fn result_of(&self, outcome: Outcome, put: &PutRequest) -> Result<(Version, Option<i64>), RequestError> {
