@@ -348,6 +348,7 @@ def new_idempotency_key() -> str:
     """A dated request id for one write. Save it before the write, so that you can repeat the write after a crash.
 
     Make the id just before its first use. A key raises `RequestForgotten` for an id older than the ids it remembers.
+    A set or a map takes this id for a retry, and only confirms most updates with it. Use an id of your own there.
     """
     return f"{DATED}{time.time_ns() // 1_000_000:012x}{os.urandom(6).hex()}"
 
