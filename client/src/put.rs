@@ -28,7 +28,7 @@ use crate::failover::RequestKind;
 use crate::json::with_json_type_of;
 use crate::many::KeyedRequest;
 use crate::retry::Access;
-use crate::router::{AttemptKind, Reply, Target};
+use crate::router::{AttemptKind, Reply, Target, long_patience};
 use crate::router::{Hedging, bulk::Batcher};
 
 /// The largest key and value together that fit into a message. Nodes have a lower limit by default.
@@ -163,6 +163,10 @@ impl PendingWrite {
         }
         let (mut context, request) = (client.write_request(target_of(&put), &put, timeout), put.request_id);
         context.hedging = Hedging::movable_if(put.is_movable(), put.value.size());
+        if put.is_delete() && put.context.is_none() && put.key.bucket().properties().has_entries() {
+            // Another node can only confirm this delete, so a slow node is worth waiting for.
+            context.patience = long_patience(context.patience, timeout);
+        }
         let call = move |node: Connection, context, kind: AttemptKind| {
             let mut put = put.clone();
             if kind != AttemptKind::First {
@@ -216,6 +220,7 @@ impl PendingWrite {
 /// [`Put::request_id`] for a new write.
 ///
 /// Make the id just before the write, because a key refuses a repetition that is older than the writes that it remembers.
+/// A counter, a set or a map [only confirms](crate::datatype::TypedUpdate::request) most repetitions.
 pub fn new_request_id() -> RequestId {
     RequestId::dated(WallTime(0).after(UNIX_EPOCH.elapsed().unwrap_or_default()), rand::random())
 }

@@ -175,8 +175,10 @@ faults! {
     FeedSkipsReaped = "feed-skips-reaped",
     /// R19: a cursor drops the unread log of a departed node, although other nodes have copied from that node.
     FeedForgetsDeparted = "feed-forgets-departed",
-    /// R20: the retry of an update is applied, although an earlier attempt may have been applied too.
+    /// R20: the retry of an increment is applied, although an earlier attempt may have been applied too.
     RepeatIncrement = "repeat-increment",
+    /// R20: a retry adds an element, a flag or a register, although an earlier attempt may have added it too.
+    RepeatAddition = "repeat-addition",
     /// R21: a removal also drops entries that its context does not cover.
     RemoveUnseen = "remove-unseen",
     /// R21: a coordinator applies a removal although it lacks entries that the context covers.

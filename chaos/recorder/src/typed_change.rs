@@ -63,6 +63,11 @@ impl TypedChange {
         self.removal == Some(Removal::Key)
     }
 
+    /// Whether a retry that is not sloppy only confirms the change (R20).
+    pub fn is_only_confirmed(&self, has_context: bool) -> bool {
+        !self.added.is_empty() || !has_context
+    }
+
     pub(crate) fn has_increment(&self) -> bool {
         self.added.iter().any(|item| item.field_type(self.data_type) == FieldType::Counter)
     }

@@ -74,10 +74,11 @@ impl TypedRequest<'_> {
         let copies = self.client.layout().replicas_of(self.key.bucket());
         let quorum = Quorum::of_write(self.replicas, self.primaries, copies).map_err(invalid)?;
         let (invoked, parts) = (self.log.now(), change.parts(context.as_ref().map(id_of)));
+        let is_sloppy = quorum.is_sloppy() && !quorum.has_majority_of(copies);
+        let is_only_confirmed = change.has_increment() || (change.is_only_confirmed(context.is_some()) && !is_sloppy);
         let reply = self.send(change, context).await.map_err(Error::into_details);
         let (outcome, attempts) = outcome_of(&reply);
-        // Retries only confirm an update that has an increment.
-        let attempts = if change.has_increment() { attempts.min(1) } else { attempts };
+        let attempts = if is_only_confirmed { attempts.min(1) } else { attempts };
         let quorum = RequestedQuorum::new(quorum, copies);
         // A removal without a context reads at the bucket's `r`, which the workloads leave at a majority. Without a fault, only
         // primaries answer that read.

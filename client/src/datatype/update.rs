@@ -21,8 +21,9 @@ use crate::{Bucket, Client, Context, Error, Put, Stored};
 /// An update of a typed key. Set its options, and send it with `.await`.
 ///
 /// An acknowledged increment has counted exactly once. After
-/// [`ErrorKind::IncrementUnknown`](crate::ErrorKind::IncrementUnknown), it has counted at most once. Updates without an increment
-/// are retried like puts.
+/// [`ErrorKind::IncrementUnknown`](crate::ErrorKind::IncrementUnknown), it has counted at most once. Any other update
+/// is applied once too, or its outcome is unknown. A sloppy quorum or a failover to another region lets a retry apply such an
+/// update again.
 #[must_use = "a request is sent when it is awaited"]
 pub struct TypedUpdate<T> {
     /// Has the key and the options.
@@ -42,6 +43,26 @@ pub struct Updated<T> {
     pub stored: Stored,
     /// The key does not have the TTL that the update has asked for. False if the user may not read the bucket.
     pub ttl_ignored: bool,
+}
+
+/// The change of an update that a repetition would harm most.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Increment,
+    Addition,
+    Removal,
+}
+
+impl Change {
+    fn of(update: &Update) -> Change {
+        if update.has_increments() {
+            Change::Increment
+        } else if update.has_additions() {
+            Change::Addition
+        } else {
+            Change::Removal
+        }
+    }
 }
 
 impl<T> TypedUpdate<T> {
@@ -112,9 +133,9 @@ impl<T> TypedUpdate<T> {
         self.put.request_id()
     }
 
-    /// Repeats an update whose outcome is unknown, like [`Put::request`]. An increment with a dated id is only confirmed:
-    /// it succeeds if the earlier attempt has counted, and has the [code](Error::code) `request_forgotten` otherwise. So to
-    /// save the id of a new increment, use [`request_id`](Self::request_id).
+    /// Repeats an update whose outcome is unknown, like [`Put::request`]. With a dated id, an increment, an addition
+    /// or a removal without a context is only confirmed: it succeeds if the earlier attempt was applied, and has the
+    /// [code](Error::code) `request_forgotten` otherwise. So to save the id of a new update, use [`request_id`](Self::request_id).
     pub fn request(self, id: RequestId) -> TypedUpdate<T> {
         TypedUpdate { put: self.put.request(id), ..self }
     }
@@ -190,46 +211,41 @@ async fn send(put: Put, update: Update, extends_ttl: bool) -> Result<Stored, Err
     let with_failover = put.bucket().fails_over().then(|| put.bucket().clone());
     let (client, mut put, timeout) = put.into_request(update.encode())?;
     put.options.extends_ttl = extends_ttl;
-    let has_increments = update.has_increments();
+    let change = Change::of(&update);
     let stored = match with_failover {
-        Some(bucket) => send_with_failover(bucket, put, has_increments, timeout).await,
-        None => send_in_region(client, put, has_increments, timeout).await,
+        Some(bucket) => send_with_failover(bucket, put, change, timeout).await,
+        None => send_in_region(client, put, change, timeout).await,
     };
-    if has_increments { stored.map_err(Error::of_increment) } else { stored }
+    if change == Change::Increment { stored.map_err(Error::of_increment) } else { stored }
 }
 
 fn send_with_failover(
     bucket: Bucket,
     put: PutRequest,
-    has_increments: bool,
+    change: Change,
     timeout: Duration,
 ) -> BoxFuture<'static, Result<Stored, Error>> {
-    let kind = if has_increments { RequestKind::Increment } else { RequestKind::Write };
+    let kind = if change == Change::Increment { RequestKind::Increment } else { RequestKind::Write };
     let send = move |bucket: Bucket, timeout: Duration, is_retry: bool| {
         let mut put = put.clone();
         put.options.first_attempt &= !is_retry;
         put.options.is_failover = bucket.client.is_failover;
-        send_in_region(bucket.client, put, has_increments, timeout)
+        send_in_region(bucket.client, put, change, timeout)
     };
     bucket.fail_over(kind, timeout, send).map_ok(|(stored, uncertain)| stored.after_uncertain(uncertain)).boxed()
 }
 
-async fn send_in_region(
-    client: Client,
-    put: PutRequest,
-    has_increments: bool,
-    timeout: Duration,
-) -> Result<Stored, Error> {
+async fn send_in_region(client: Client, put: PutRequest, change: Change, timeout: Duration) -> Result<Stored, Error> {
     let (id, mut request) =
         (put.request_id, client.write_request(Target::FirstPrimary(put.key.clone()), &put, timeout));
-    if has_increments {
-        // Another node can only confirm the increment, so a slow node is worth waiting for.
+    if change != Change::Removal || put.context.is_none() {
+        // Another node can only confirm the update, so a slow node is worth waiting for.
         request.patience = long_patience(request.patience, timeout);
     }
     let call = move |node: Connection, context, kind: AttemptKind| {
         let mut put = put.clone();
         put.options.first_attempt &= kind == AttemptKind::First;
-        let may_have_counted = has_increments && kind != AttemptKind::First;
+        let may_have_counted = change == Change::Increment && kind != AttemptKind::First;
         put.options.update = Some(if may_have_counted { UpdateAttempt::Confirm } else { UpdateAttempt::Apply });
         async move { node.put(context, put).await }
     };

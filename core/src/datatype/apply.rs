@@ -48,9 +48,7 @@ pub(crate) fn apply(
     if typed.attempt == Some(UpdateAttempt::Confirm) && !fault::is_on(Fault::RepeatIncrement) {
         return Err(UpdateRefused::Unconfirmed.into());
     }
-    // No read can rule out that another replica has counted an earlier attempt (R20).
-    let may_have_counted = write.remembered_since.is_some() && typed.is_update() && typed.update.has_increments();
-    if may_have_counted && !fault::is_on(Fault::RepeatIncrement) {
+    if write.remembered_since.is_some() && is_retry_only_confirmed(typed) {
         return Err(WriteRefused::Forgotten);
     }
     write.check_remembered(object)?;
@@ -76,6 +74,18 @@ pub(crate) fn apply(
 
     (*object, *own_counter) = (after, counter);
     Ok(Coordinated::Minted)
+}
+
+/// No read can rule out that a cut-off replica has applied an earlier attempt (R20). An increment would then count twice,
+/// and any other addition would come back after its removal.
+fn is_retry_only_confirmed(typed: &TypedWrite) -> bool {
+    if !typed.is_update() {
+        return false;
+    }
+    if typed.update.has_increments() {
+        return !fault::is_on(Fault::RepeatIncrement);
+    }
+    typed.has_additions() && !typed.may_add_twice && !fault::is_on(Fault::RepeatAddition)
 }
 
 impl<'a> Draft<'a> {

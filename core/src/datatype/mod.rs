@@ -5,7 +5,8 @@
 //! and how siblings are read as a value (`read.rs`). Each sibling holds one *entry* (`entry.rs`). A counter and a set are
 //! maps with one field, whose name is empty.
 //!
-//! - **Elements, flags and registers** have one entry each. Of two concurrent registers, readers see the later one.
+//! - **Elements, flags and registers** have one entry each. Of two concurrent registers, readers see the later one. A
+//!   removal cannot cover an attempt that only a cut-off replica has, so a retry only confirms an addition (R20).
 //! - **A counter** has a *total* for each history. An increment replaces only the total of its own history, and readers
 //!   add up all totals. Two totals cannot tell that they contain the same increment, so a retry never applies an
 //!   increment: it only confirms an earlier attempt (R20).

@@ -49,6 +49,8 @@ pub struct TypedWrite {
     /// None for a put or a delete, which removes everything that its context covers.
     pub(super) attempt: Option<UpdateAttempt>,
     pub(super) extends_ttl: bool,
+    /// A retry may add elements, flags and registers, although an earlier attempt may have added them too.
+    pub(super) may_add_twice: bool,
     pub(super) time: ExpiryTime,
     /// The coordinator's copy has all extensions of the TTL that a majority had acknowledged by this time.
     pub(super) current_at: WallTime,
@@ -132,6 +134,11 @@ impl Update {
         !self.increments.is_empty()
     }
 
+    /// Whether the update has an increment, or adds an element, a flag or a register.
+    pub fn has_additions(&self) -> bool {
+        self.additions().next().is_some()
+    }
+
     /// Whether the update needs a context.
     pub fn has_removals(&self) -> bool {
         !self.removed_elements.is_empty() || !self.removed_fields.is_empty()
@@ -205,12 +212,17 @@ impl TypedWrite {
         if attempt.is_some() {
             check_size(update.additions().count(), "elements and fields", MAX_ENTRIES)?;
         }
-        Ok(TypedWrite { update, attempt, extends_ttl: false, time, current_at: WallTime(0) })
+        Ok(TypedWrite { update, attempt, extends_ttl: false, may_add_twice: false, time, current_at: WallTime(0) })
     }
 
     /// With `true`, the key lives at least until the expiry time of the update's value.
     pub fn extending_ttl(self, extends_ttl: bool) -> TypedWrite {
         TypedWrite { extends_ttl, ..self }
+    }
+
+    /// With `true`, a retry applies the additions of an update without increments, instead of only confirming them (R20).
+    pub fn allowing_repeated_additions(self, may_add_twice: bool) -> TypedWrite {
+        TypedWrite { may_add_twice, ..self }
     }
 
     /// Says that the coordinator's copy has the extensions of the TTL that any region had acknowledged by this time. With
@@ -231,7 +243,7 @@ impl TypedWrite {
     }
 
     pub(crate) fn has_additions(&self) -> bool {
-        self.update.additions().next().is_some()
+        self.update.has_additions()
     }
 
     pub(super) fn is_update(&self) -> bool {

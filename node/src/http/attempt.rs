@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::http::Api;
 use crate::http::error::HttpError;
+use crate::http::failover::is_failover;
 use crate::http::headers::{IDEMPOTENCY_KEY, single};
 
 const FIRST_ATTEMPT: HeaderName = HeaderName::from_static("x-starling-first-attempt");
@@ -24,6 +25,8 @@ pub struct Attempt {
     says_first: Option<bool>,
     /// The header `X-Starling-Retry`: another attempt with the client's id may still be under way.
     says_retry: bool,
+    /// The header `X-Starling-Failover`: the client prefers another region, which may have had an earlier attempt.
+    is_failover: bool,
 }
 
 /// Who has chosen an id.
@@ -61,13 +64,14 @@ impl Attempt {
         let mut put = PutRequest::new(key, value, self.id);
         put.options.first_attempt = self.is_first();
         put.options.is_retry = self.says_retry && self.source != IdSource::Node;
+        put.options.is_failover = self.is_failover;
         put.options.keeps_receipt = self.source == IdSource::User;
         put.options.is_own_id = self.id.date().is_none();
         put
     }
 
     fn first(id: RequestId) -> Attempt {
-        Attempt { id, source: IdSource::Node, says_first: None, says_retry: false }
+        Attempt { id, source: IdSource::Node, says_first: None, says_retry: false, is_failover: false }
     }
 
     fn with_headers(self, headers: &HeaderMap) -> Result<Attempt, HttpError> {
@@ -75,7 +79,7 @@ impl Attempt {
         let says_first = says_first.map_err(|_| HttpError::invalid("X-Starling-First-Attempt is true or false"))?;
         let says_retry = single(headers, &RETRY)?.map_or(Ok(false), str::parse);
         let says_retry = says_retry.map_err(|_| HttpError::invalid("X-Starling-Retry is true or false"))?;
-        let attempt = Attempt { says_first, says_retry, ..self };
+        let attempt = Attempt { says_first, says_retry, is_failover: is_failover(headers)?, ..self };
         single(headers, &IDEMPOTENCY_KEY)?.map_or(Ok(attempt), |key| attempt.with_key(key))
     }
 

@@ -360,6 +360,10 @@ impl<'a> HttpWrite<'a> {
             return Ok(());
         }
         self.preconditions.check_write(snapshot.validators(&snapshot.values()).as_ref())?;
+        // The coordinator confirms or refuses such a retry. A context from this read would make the coordinator apply it.
+        if api.node.coordinator.only_confirms_removal(request, put).map_err(|error| api.error(error))? {
+            return Ok(());
+        }
         // A delete that waits for other regions is always written, because those regions may still have the value.
         // A retry is always written too, because it has to leave a receipt (R38).
         if is_delete && put.options.regions.is_none() && !put.options.is_retry && snapshot.is_certainly_absent() {

@@ -10,6 +10,7 @@ use crate::typed_commands::Cli;
 
 const ID: &str = "Idempotency-Key";
 const FIRST: (&str, &str) = ("X-Starling-First-Attempt", "true");
+const RETRY: (&str, &str) = ("X-Starling-Retry", "true");
 const VIEWS: &str = "/types/counters/buckets/views/datatypes/home";
 const TAGS: &str = "/types/sets/buckets/tags/datatypes/post";
 
@@ -110,7 +111,7 @@ async fn a_repetition_fails_if_a_restore_may_have_undone_its_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_retry_of_an_increment_is_only_confirmed_and_that_of_an_addition_is_applied() {
+async fn the_retry_of_an_increment_is_only_confirmed() {
     let cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
     let http = cluster.http(1);
     let [sent, lost] = [1, 2].map(dated_id);
@@ -118,7 +119,44 @@ async fn the_retry_of_an_increment_is_only_confirmed_and_that_of_an_addition_is_
     cluster.http(2).send("POST", VIEWS, &[(ID, &sent)], "5").await.expect(204);
     assert_final(http.send("POST", VIEWS, &[(ID, &lost)], "5").await, "request_forgotten");
     assert_eq!(http.get(VIEWS).await.json()["value"], 5);
-    http.send("POST", TAGS, &[(ID, &lost)], r#"{"add":"a"}"#).await.expect(204);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_retry_of_an_addition_is_only_confirmed_unless_it_is_sloppy() {
+    let cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
+    let http = cluster.http(1);
+    let [sent, lost] = [1, 2].map(dated_id);
+    http.send("POST", TAGS, &[(ID, &sent), FIRST], r#"{"add":"a"}"#).await.expect(204);
+    cluster.http(2).send("POST", TAGS, &[(ID, &sent)], r#"{"add":"a"}"#).await.expect(204);
+    assert_final(http.send("POST", TAGS, &[(ID, &lost)], r#"{"add":"b"}"#).await, "request_forgotten");
+    assert_eq!(http.get(TAGS).await.json()["value"], json!(["a"]));
+
+    http.send("POST", &format!("{TAGS}?sloppy=true"), &[(ID, &lost)], r#"{"add":"b"}"#).await.expect(204);
+    http.send("POST", TAGS, &[(ID, "order-17"), RETRY], r#"{"add":"c"}"#).await.expect(204);
+    assert_eq!(http.get(TAGS).await.json()["value"], json!(["a", "b", "c"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_retry_of_a_removal_is_only_confirmed_unless_it_has_a_context_or_is_sloppy() {
+    let cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
+    let http = cluster.http(1);
+    let [sent, lost, with_context, sloppy] = [1, 2, 3, 4].map(dated_id);
+    assert_final(http.send("DELETE", TAGS, &[(ID, &lost)], "").await, "request_forgotten");
+    http.send("POST", TAGS, &[], r#"{"add_all":["a","b","c"]}"#).await.expect(204);
+    http.send("POST", TAGS, &[(ID, &sent), FIRST], r#"{"remove":"a"}"#).await.expect(204);
+    cluster.http(2).send("POST", TAGS, &[(ID, &sent)], r#"{"remove":"a"}"#).await.expect(204);
+    for path in [TAGS.to_owned(), format!("{TAGS}?pr=all")] {
+        assert_final(http.send("POST", &path, &[(ID, &lost)], r#"{"remove":"b"}"#).await, "request_forgotten");
+        assert_final(http.send("DELETE", &path, &[(ID, &lost), RETRY], "").await, "request_forgotten");
+    }
+    let read = http.get(TAGS).await.json();
+    assert_eq!(read["value"], json!(["b", "c"]));
+
+    let removal = json!({ "remove": "b", "context": read["context"] }).to_string();
+    http.send("POST", TAGS, &[(ID, &with_context)], removal).await.expect(204);
+    assert_eq!(http.get(TAGS).await.json()["value"], json!(["c"]));
+    http.send("DELETE", &format!("{TAGS}?sloppy=true"), &[(ID, &sloppy)], "").await.expect(204);
+    http.get(TAGS).await.expect(404);
 }
 
 #[tokio::test(flavor = "multi_thread")]

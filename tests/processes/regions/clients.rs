@@ -44,6 +44,19 @@ async fn a_client_leaves_a_killed_region_with_its_context_and_returns_after_the_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_retry_of_an_update_is_applied_after_a_failover() {
+    let (_eu, us) = linked_pair((1, 1)).await;
+    let (http, path) = (us.http(1), "/types/sets/buckets/carts/datatypes/alice");
+    for update in [r#"{"add":"figs"}"#, r#"{"remove":"figs"}"#] {
+        let id = starling_client::new_request_id().to_string();
+        let retry = ("Idempotency-Key", id.as_str());
+        let refused = http.send("POST", path, &[retry], update).await.expect(409);
+        assert_eq!(refused.header("X-Starling-Error"), "request_forgotten");
+        http.send("POST", path, &[retry, ("X-Starling-Failover", "true")], update).await.expect(204);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_kind_of_write_reports_a_missing_region_and_is_durable_in_its_own() {
     let (eu, mut us) = linked_pair((1, 1)).await;
     let (http, client) = (eu.http(1), eu.patient_client().await);

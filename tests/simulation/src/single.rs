@@ -18,10 +18,11 @@ use crate::transcript::{KeyFilter, Transcript, Verbosity};
 use crate::workload::{self, Sloppiness};
 
 /// The deliberate faults that only counters, sets and maps can reveal.
-const FAULTS_OF_DATA_TYPES: [Fault; 8] = [
+const FAULTS_OF_DATA_TYPES: [Fault; 9] = [
     Fault::UpdateWithoutRead,
     Fault::DropExpiredAtOnce,
     Fault::RepeatIncrement,
+    Fault::RepeatAddition,
     Fault::RemoveUnseen,
     Fault::RemoveOnlyHeld,
     Fault::RemoveWithoutRead,

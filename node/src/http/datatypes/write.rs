@@ -156,11 +156,12 @@ impl<'a> HttpUpdate<'a> {
         let (value, context) = (Value::new(input.update.encode(), None, Metadata::default()), input.context.clone());
         let mut put = PutRequest { context, w, pw, r, ttl, ..self.attempt.put(self.key.clone(), value) };
         api.node.coordinator.separate_id(&request, who.caller.name(), &mut put).await.map_err(failed)?;
-        if self.parameters.has_own_pr() && put.context.is_none() && input.update.has_removals() {
+        put.options.update = Some(self.action);
+        let reads_context = self.parameters.has_own_pr() && put.context.is_none() && input.update.has_removals();
+        if reads_context && !api.node.coordinator.only_confirms_removal(&request, &put).map_err(failed)? {
             let snapshot = api.read(ReadFor::Write, &request, &self.key, r, pr).await.map_err(failed)?;
             put.context = (!snapshot.has_attempt_of(&put)).then(|| snapshot.whole_context());
         }
-        put.options.update = Some(self.action);
         put.options.extends_ttl = self.extends_ttl;
         put.options.regions = self.parameters.regions;
         let written = Arc::clone(&api.node.coordinator).put(request, put, None).await.map_err(failed)?;

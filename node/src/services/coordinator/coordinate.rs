@@ -124,7 +124,10 @@ impl Coordinator {
             seen.requests.drop_receipts();
         }
         let needs_verdicts = put.condition.is_some() && self.needs_verdicts(request, &put)?;
-        let typed = typed_write(&put, time)?;
+        let mut typed = typed_write(&put, time)?;
+        if typed.is_some() && self.prefers_availability(request, &put)? {
+            typed = typed.map(|typed| Box::new(typed.allowing_repeated_additions(true)));
+        }
         let remembered_since = self.remembered_since(&put, time.now);
         // A typed key keeps a receipt only for a user's own id.
         let is_plain_retry =

@@ -216,7 +216,8 @@ impl Coordinator {
     ///
     /// A repeated delete gets no context. Its coordinator may not have seen the first attempt, and a new context would
     /// then delete values that were written after that attempt (R7). Instead, a read with repair makes a quorum store
-    /// the first attempt. If that read lacks the first attempt, no quorum has it, and the delete counts as new.
+    /// the first attempt. If that read lacks the first attempt, no quorum has it, and the delete counts as new,
+    /// unless it may only confirm that attempt (R20).
     ///
     /// A late first attempt would get a new context too. If the key may have dropped its receipt, it is judged like a retry.
     async fn context_to_delete(
@@ -232,6 +233,9 @@ impl Coordinator {
             if put.identity().is_repeated_in(&found.answer.object, kind) {
                 return Ok(None);
             }
+        }
+        if self.only_confirms_removal(request, put)? {
+            return Err(forgotten());
         }
         let object = found.answer.object;
         if object.may_have_crowded_out(put.request_id) {

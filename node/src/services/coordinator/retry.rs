@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use starling_core::coordinate::WriteRefused;
+use starling_core::datatype::UpdateAttempt;
 use starling_core::fault::{self, Fault};
 use starling_core::quorum::Level;
 use starling_core::request::MAX_DATE_AHEAD;
@@ -69,9 +70,7 @@ impl Coordinator {
         request: &Request,
         put: &PutRequest,
     ) -> Result<(), RequestError> {
-        let quorum = self.write_quorum(request, put)?;
-        let needs_majority = quorum.has_majority_of(request.ring.read().replicas_of(put.key.bucket()));
-        if (quorum.is_sloppy() && !needs_majority) || fault::is_on(Fault::JudgeRetryOnOwnCopy) {
+        if self.is_sloppy(request, put)? || fault::is_on(Fault::JudgeRetryOnOwnCopy) {
             return Ok(());
         }
         let get = GetRequest { r: Level::Quorum, pr: Level::Quorum, ..GetRequest::new(put.key.clone()) };
@@ -81,6 +80,27 @@ impl Coordinator {
             return Ok(());
         }
         self.catch_up(request, put.key.clone(), found).await
+    }
+
+    /// Whether this removal or delete of a typed key may only confirm an earlier attempt (R20). Without a context, each
+    /// attempt reads its own. So if this retry were acknowledged, a delayed first attempt could remove later additions.
+    pub(crate) fn only_confirms_removal(&self, request: &Request, put: &PutRequest) -> Result<bool, RequestError> {
+        let reads_context = put.key.bucket().properties().has_entries() && put.context.is_none();
+        // An explicit confirmation has an error of its own.
+        let may_apply = put.options.update != Some(UpdateAttempt::Confirm);
+        let is_retry = self.remembered_since(put, self.cluster.expiry_time().now).is_some();
+        Ok(reads_context && may_apply && is_retry && !self.prefers_availability(request, put)?)
+    }
+
+    /// Whether the user has asked that the write succeeds while the node with its first attempt is out of reach.
+    pub(super) fn prefers_availability(&self, request: &Request, put: &PutRequest) -> Result<bool, RequestError> {
+        Ok(put.options.is_failover || self.is_sloppy(request, put)?)
+    }
+
+    /// Whether fallbacks count for the write, and it needs no majority of the primaries.
+    fn is_sloppy(&self, request: &Request, put: &PutRequest) -> Result<bool, RequestError> {
+        let quorum = self.write_quorum(request, put)?;
+        Ok(quorum.is_sloppy() && !quorum.has_majority_of(request.ring.read().replicas_of(put.key.bucket())))
     }
 }
 

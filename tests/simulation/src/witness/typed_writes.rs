@@ -9,7 +9,7 @@ use starling_core::name::ObjectKey;
 use starling_core::object::Sibling;
 use starling_proto::data::PutRequest;
 
-use super::{Invariant, Witness};
+use super::{Invariant, QuorumSize, Witness};
 use crate::kernel::network::HostId;
 use crate::kernel::time;
 use crate::names;
@@ -31,9 +31,12 @@ impl Witness {
         }
         let seen = put.context.as_ref().and_then(|context| self.decode_context(&put.key, context)).unwrap_or_default();
         let update = put.options.update.and_then(|_| Update::decode(put.value.bytes()?).ok());
+        let is_sloppy = QuorumSize::of(put.w, put.pw, self.primaries(&put.key).len()).is_sloppy();
+        let is_retried_addition = put.is_marked() && update.as_ref().is_some_and(Update::has_additions);
+        let only_confirms = put.options.update == Some(UpdateAttempt::Confirm) || (is_retried_addition && !is_sloppy);
         let write =
             self.typed_writes.entry(put.request_id).or_insert(TypedWrite { seen, update, may_apply: BTreeSet::new() });
-        if put.options.update != Some(UpdateAttempt::Confirm) {
+        if !only_confirms {
             write.may_apply.insert(to);
         }
     }

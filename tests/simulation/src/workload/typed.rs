@@ -129,7 +129,8 @@ impl TypedClient {
         let what = format!("read {} r={} pr={}", names::key(request.key), request.replicas, request.primaries);
         let invoked = self.now();
         let result = request.read().await;
-        self.note(&what, request, Access::Read, invoked, result)
+        let failure = result.as_ref().err().map(failure_of);
+        self.note(&what, request, Access::Read, invoked, failure, result)
     }
 
     async fn write(
@@ -143,7 +144,12 @@ impl TypedClient {
         let what = format!("{key}: {change}{with} w={} pw={}", request.replicas, request.primaries);
         let invoked = self.now();
         let result = request.write(change, context).await;
-        self.note(&what, request, Access::AtFirstPrimary, invoked, result)
+        let failure = result.as_ref().err().map(|error| match failure_of(error) {
+            // The key need not have forgotten anything. The retry has found no earlier attempt, as for an increment (R20).
+            Failure::Forgotten if change.is_only_confirmed(has_context) => Failure::Unknown,
+            other => other,
+        });
+        self.note(&what, request, Access::AtFirstPrimary, invoked, failure, result)
     }
 
     fn note(
@@ -152,6 +158,7 @@ impl TypedClient {
         sent: &TypedRequest<'_>,
         access: Access,
         invoked: u64,
+        failure: Option<Failure>,
         result: Result<Option<Context>, ClientError>,
     ) -> Option<Context> {
         let answer = result.as_ref().map_or_else(ToString::to_string, |_| "done".to_owned());
@@ -164,7 +171,7 @@ impl TypedClient {
             is_repeated: false,
             levels: Levels { replicas: sent.replicas, primaries: sent.primaries },
             access,
-            failure: result.as_ref().err().map(failure_of),
+            failure,
             description: format!("{what} → {answer}"),
         };
         self.transcript.note(&format!("c{}", self.number + 1), request.description.clone());
