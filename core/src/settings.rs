@@ -387,7 +387,7 @@ impl Settings {
             .filter_map(|(bucket, registers)| registers.get(AnySetting::RESTORED)?.text.is_some().then_some(bucket))
     }
 
-    /// When a backup was last restored into a strict bucket or a table. Other buckets keep the time of their first restore.
+    /// When a backup was last restored into the bucket, or an export was imported.
     pub fn restored_at(&self, bucket: &BucketName) -> Option<WallTime> {
         self.0.get(bucket)?.get(AnySetting::RESTORED)?.text.as_deref()?.parse().ok().map(WallTime)
     }

@@ -273,6 +273,7 @@ async fn restore_definitions(
     restore: &mut Restore,
 ) -> Result<(Vec<String>, Vec<String>), BackupError> {
     restore.mark_buckets().await?;
+    restore.restore_names().await?;
     let mut notes = restore.restore_settings(false).await?;
     restore.create_tables().await?;
     let users = match restore.users().filter(|_| args.users) {
