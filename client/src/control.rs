@@ -18,8 +18,8 @@ use starling_proto::calls::{not_understood, undecodable_answer};
 use starling_proto::control::{
     BusiestKeys, Call, ClusterView, Committed, ControlError, DrainStatus, ForceRemove, ForceRemoved, Init,
     InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress,
-    RefusedWrites, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections,
-    Tombstones, Transfers, Transition, VerifiedPage, call,
+    RefusedWrites, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange, SettingsOptions,
+    SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage, call,
 };
 use starling_proto::network::{Network, Tcp};
 use starling_proto::problems::NodeProblem;
@@ -227,13 +227,27 @@ impl ControlClient {
         self.call(call::settings(), within).await
     }
 
-    /// Changes settings of a bucket. The change reaches the other nodes within seconds. Returns all settings of the
-    /// bucket.
+    /// Changes settings of a bucket. Returns all settings of the bucket, once a majority of the members has stored
+    /// them. The change reaches the other nodes within seconds.
+    ///
+    /// # Errors
+    /// [`ClientError::Invalid`] if a setting is not valid, or if the node does not serve or reaches no majority. Nothing
+    /// has changed then. After [`ClientError::Incomplete`], the change may spread or be lost: repeat it.
+    pub async fn change_settings(&self, change: SettingsChange, within: Duration) -> Result<Registers, ClientError> {
+        self.try_call(call::change_settings(change, SettingsOptions::default()), within).await
+    }
+
+    /// Like [`ControlClient::change_settings`], but needs no majority. The change may be on this node only, and is then
+    /// lost with the node's disk.
     ///
     /// # Errors
     /// [`ClientError::Invalid`] if a setting is not valid, or the node does not serve.
-    pub async fn change_settings(&self, change: SettingsChange, within: Duration) -> Result<Registers, ClientError> {
-        self.try_call(call::change_settings(change), within).await
+    pub async fn change_settings_without_majority(
+        &self,
+        change: SettingsChange,
+        within: Duration,
+    ) -> Result<Registers, ClientError> {
+        self.try_call(call::change_settings(change, SettingsOptions { allow_minority: true }), within).await
     }
 
     /// The plan for removing these members by force. Changes nothing.

@@ -1,4 +1,4 @@
-//! Settings of buckets can be changed on any node, and gossip spreads them to all others.
+//! Settings of buckets can be changed through any node that reaches a majority, and gossip spreads them to all others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 use starling_client::ClientError;
 use starling_tests::{Cluster, Starling, eventually, level, list, text, texts};
 use tokio::task::JoinSet;
+
+use crate::network_partition::wait_seen;
 
 /// The settings of a bucket, as one node sees them.
 fn settings_on(starling: &Starling, cluster: &Cluster, index: usize, bucket: &str) -> Value {
@@ -76,6 +78,32 @@ async fn a_change_on_one_node_reaches_all_others_even_if_that_node_is_killed() {
     put("bob").w(level("quorum")).await.unwrap();
     let bob = carts.get("bob").await.unwrap();
     assert_eq!((texts(&bob), bob.expires(0)), (vec!["apples".to_owned()], None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_cut_off_changes_no_setting_unless_the_request_allows_a_minority() {
+    let cluster = Cluster::start_with_relay(3).await;
+    let starling = Starling::of_node(&cluster, 3);
+    let http = cluster.http(3);
+    starling.json(0, &["bucket", "overwrite", "carts"]);
+    cluster.cut(&[3]);
+    wait_seen(&cluster, &[3], &[1, 2], false).await;
+
+    let refused = starling.error(1, &["bucket", "set", "carts", "--ttl", "1h"]);
+    let message = text(&refused["message"]);
+    assert!(message.contains("n1, n2 did not answer") && message.contains("--allow-minority"), "{refused}");
+    let props = r#"{"props":{"r":"one"}}"#;
+    http.put("/buckets/carts/props", props).await.expect_saying(503, "allow_minority=true");
+    http.delete("/buckets/carts/props").await.expect_saying(503, "allow_minority=true");
+    http.put("/v1/buckets/carts/overwriting", r#"{"ttl":"1h"}"#).await.expect_saying(503, "--allow-minority");
+    assert_eq!(settings_on(&starling, &cluster, 3, "carts"), json!({}));
+
+    starling.json(0, &["bucket", "set", "carts", "--w", "one", "--allow-minority"]);
+    http.put("/buckets/carts/props?allow_minority=true", props).await.expect(204);
+    http.put("/buckets/carts/keys/alice", "figs").await.expect(204);
+    Starling::of_node(&cluster, 1).json(0, &["bucket", "set", "carts", "--max-siblings", "2"]);
+    cluster.heal();
+    wait_for_settings(&starling, &cluster, &[1, 2, 3], &json!({"r": "one", "w": "one", "max_siblings": "2"})).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -20,7 +20,7 @@ use starling_core::region::{
 };
 use starling_core::ring::{Epoch, LogEntry};
 use starling_core::rollback::Watermark;
-use starling_core::settings::{Registers, Settings};
+use starling_core::settings::{AnySetting, Registers, Settings};
 use starling_core::token::Partition;
 use starling_core::transaction::SavedName;
 use starling_core::tree::{Branch, Sum};
@@ -36,8 +36,8 @@ use starling_proto::control::{
     ControlRequest, ControlResponse, DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics,
     NodeStatus, OverwriteError, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites,
     Registration, RegistrationError, RepairProgress, RepairScope, Requirement, RestoreCopies, RestoredCopies,
-    SampleScope, SettingsChange, SilencedConnections, Tombstones, Transfers, Transition, UnfinishedTransactions,
-    VerifiedIndexes, VerifiedPage,
+    SampleScope, SettingsChange, SettingsOptions, SilencedConnections, Tombstones, Transfers, Transition,
+    UnfinishedTransactions, VerifiedIndexes, VerifiedPage,
 };
 use starling_proto::cut::Opening;
 use starling_proto::data::RequestError;
@@ -255,9 +255,22 @@ impl ControlService for Control {
         self.node.cluster.store.settings().only_of(|bucket| rights.sees(bucket) && self.types.include(bucket))
     }
 
-    async fn change_settings(self, request: SettingsChange) -> Result<Registers, ControlError> {
+    async fn change_settings(
+        self,
+        request: SettingsChange,
+        options: SettingsOptions,
+    ) -> Result<Registers, ControlError> {
         check_last_backup(&self.node, self.types, &request).await?;
-        self.node.settings.set(request).await
+        // Backups go on during an outage. If the time of a backup is lost, the backup only seems older than it is.
+        let records_backup = request.changes.keys().all(|name| AnySetting::BACKUP_TIMES.contains(&name.as_str()));
+        if options.allow_minority || records_backup {
+            return self.node.settings.set(request).await;
+        }
+        let bucket = request.bucket.clone();
+        Box::pin(self.node.bucket_config.check_majority(&bucket)).await?;
+        let registers = self.node.settings.set(request).await?;
+        Box::pin(self.node.bucket_config.confirm_majority(&bucket)).await?;
+        Ok(registers)
     }
 
     async fn sync_bucket(self, bucket: BucketName) -> Result<Vec<NodeName>, ControlError> {

@@ -1,13 +1,18 @@
 //! Changes the rules of one bucket, and waits until the members have its rules and settings.
 //!
+//! A change of settings has three steps. [`BucketConfig::check_majority`] refuses it before anything is stored. Then
+//! `bucket_settings.rs` stores it on this node, and [`BucketConfig::confirm_majority`] sends it to a majority.
+//!
 //! HTTP's properties and `overwriting.rs` call this service. The CLI and restores reach it through the control calls
 //! `change_rules` and `sync_bucket`. The callers check permissions, and write the audit records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use futures::StreamExt as _;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use starling_core::change::Change;
 use starling_core::ids::NodeId;
 use starling_core::layout::{BucketRules, LayoutVersion};
@@ -26,6 +31,9 @@ use crate::support::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
 
 /// A member with a later epoch refuses the call. One layout change has three epochs, so allow three retries.
 const CALLS_PER_MEMBER: usize = 4;
+/// How long a majority waits for a member that seems down. Gossip may not know yet that the member has started.
+const GRACE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 pub struct BucketConfig {
     cluster: Arc<Cluster>,
@@ -84,6 +92,73 @@ impl BucketConfig {
         Ok(join_all(syncs).await.into_iter().flatten().collect())
     }
 
+    /// Call this before a change of settings. This node also learns every change that a majority has stored, so the new
+    /// change replaces those changes even if this node's clock is behind.
+    ///
+    /// # Errors
+    /// [`ControlError::Invalid`] if this node does not serve, or reaches no majority of the members.
+    pub async fn check_majority(&self, bucket: &BucketName) -> Result<(), ControlError> {
+        let ring = self.cluster.serving_ring().map_err(|not| ControlError::Invalid(not.reason))?;
+        self.sync_majority(&ring, bucket).await.map_err(|silent| {
+            ControlError::Invalid(format!(
+                "the settings were not changed: {name} reaches no majority of the members, because {silent} did not \
+                 answer. To change them only on the members that {name} reaches, run `starling bucket set` with \
+                 --allow-minority, or send the properties with ?allow_minority=true",
+                name = self.cluster.config.name
+            ))
+        })
+    }
+
+    /// Call this after a change of settings. Returns once a majority of the members has stored the bucket's settings.
+    ///
+    /// # Errors
+    /// [`ControlError::Waiting`] if too few members have confirmed them.
+    pub async fn confirm_majority(&self, bucket: &BucketName) -> Result<(), ControlError> {
+        let ring = current_ring(&self.cluster)?;
+        self.sync_majority(&ring, bucket).await.map_err(|silent| {
+            let name = &self.cluster.config.name;
+            ControlError::Waiting(format!(
+                "{name} uses the new settings, but they may still be lost, because {silent} did not confirm them"
+            ))
+        })
+    }
+
+    /// Exchanges the bucket's settings until a majority has confirmed them. The error lists the members that have not.
+    async fn sync_majority(&self, ring: &Ring, bucket: &BucketName) -> Result<(), String> {
+        let mut confirmed = BTreeSet::from([self.cluster.id()]);
+        let voters = ring.acceptors();
+        let others = voters.difference(&confirmed).copied();
+        let syncs = others.map(|node| async move { self.sync_with_retries(node, bucket).await.then_some(node) });
+        let mut syncs: FuturesUnordered<_> = syncs.collect();
+        while !ring.has_majority_in(&confirmed) {
+            let Some(answer) = syncs.next().await else {
+                return Err(names_of(ring, &(&voters - &confirmed)));
+            };
+            confirmed.extend(answer);
+        }
+        Ok(())
+    }
+
+    /// False after [`SYNC_TIMEOUT`], or after [`GRACE`] if the member seems down.
+    async fn sync_with_retries(&self, node: NodeId, bucket: &BucketName) -> bool {
+        let sync = async {
+            while !self.sync_member(node, bucket).await {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        let patience = async {
+            tokio::time::sleep(GRACE).await;
+            if self.cluster.is_available(node) {
+                tokio::time::sleep(SYNC_TIMEOUT.saturating_sub(GRACE)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = sync => true,
+            () = patience => false,
+        }
+    }
+
     async fn sync_member(&self, node: NodeId, bucket: &BucketName) -> bool {
         for _ in 0..CALLS_PER_MEMBER {
             let Err(failure) = self.exchange_settings(node, bucket).await else { return true };
@@ -107,4 +182,11 @@ impl BucketConfig {
         }
         Ok(())
     }
+}
+
+fn names_of(ring: &Ring, nodes: &BTreeSet<NodeId>) -> String {
+    let members = ring.members().into_iter().filter(|(node, _)| nodes.contains(node));
+    let mut names: Vec<&str> = members.map(|(_, member)| member.name.as_str()).collect();
+    names.sort_unstable();
+    names.join(", ")
 }

@@ -204,6 +204,7 @@ impl Overwriting {
             has_changed |= self.audited(caller, act, Arc::clone(self).propose_mode(owner)).await?;
         }
         if let Some(ttl) = ttl {
+            self.config.check_majority(bucket).await.map_err(unavailable)?;
             let act = format!("change ttl of bucket {}", bucket.label());
             has_changed |= self.audited(caller, act, Arc::clone(self).set_ttl(bucket.clone(), ttl)).await?;
         }
@@ -276,7 +277,9 @@ impl Overwriting {
             return Ok(false);
         }
         let changes = [(Setting::Ttl.name().to_owned(), Some(ttl.get().as_millis().to_string()))].into();
-        self.settings.set(SettingsChange { bucket, changes }).await.map(|_| true)
+        self.settings.set(SettingsChange { bucket: bucket.clone(), changes }).await?;
+        self.config.confirm_majority(&bucket).await?;
+        Ok(true)
     }
 
     /// Settings have whole milliseconds.

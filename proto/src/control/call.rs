@@ -131,9 +131,9 @@ calls! {
     12 => fn transfers() -> Transfers { needs: Metrics }
     /// The settings (other than the replica count and the sibling mode) of the buckets that the caller may see.
     19 => fn settings() -> Settings { needs: Login }
-    /// Changes settings of a bucket, except the replica count and the sibling mode, and returns all its settings. The
-    /// change reaches the other nodes within seconds.
-    20 => fn change_settings(change: SettingsChange) -> Result<Registers, ControlError> {
+    /// Changes settings of a bucket, except the replica count and the sibling mode, and returns all its settings once
+    /// a majority of the members has stored them. The change reaches the other nodes within seconds.
+    20 => fn change_settings(change: SettingsChange) [options: SettingsOptions] -> Result<Registers, ControlError> {
         needs: Need::Settings(change.bucket.clone()),
         audit: format!("change {} of bucket {}", list(change.changes.keys()), change.bucket.label())
     }

@@ -18,8 +18,8 @@ use starling_proto::access::AccessReply;
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse, audit_name};
 use starling_proto::control::{
     BucketFacts, BucketOverview, BucketRefusals, BucketSizes, Call, ControlRequest, ControlResponse, FlawedIndex,
-    ForceRemove, KeyLimit, OverwriteError, RepairScope, RestoreCopies, SampleScope, SettingsChange, TransactionPart,
-    UnfinishedTransactions, VerifiedIndexes, call,
+    ForceRemove, KeyLimit, OverwriteError, RepairScope, RestoreCopies, SampleScope, SettingsChange, SettingsOptions,
+    TransactionPart, UnfinishedTransactions, VerifiedIndexes, call,
 };
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::problems::{Impact, NodeProblem};
@@ -79,6 +79,8 @@ fn the_control_calls_have_not_changed() {
     table.heading("AccessCommand");
     table.row("RestoreUser", &access::restore_user());
     table.row("AddUserReusingName", &access::add_user_reusing_name());
+    table.heading("SettingsOptions");
+    table.row("allow_minority", &SettingsOptions { allow_minority: true });
     table.heading("OverwriteError");
     every!(table, OverwriteError {
         Denied => OverwriteError::Denied(Denied { kind: DeniedKind::Forbidden, message: text() }),
@@ -142,7 +144,8 @@ fn calls_of_protocol_1(calls: &mut Examples) {
     calls.add_released(&call::rebuild_progress());
     calls.add_released(&call::tombstones());
     calls.add_released(&call::settings());
-    calls.add_released(&call::change_settings(SettingsChange { bucket: bucket(), changes: changes() }));
+    let settings_change = SettingsChange { bucket: bucket(), changes: changes() };
+    calls.add_released(&call::change_settings(settings_change, SettingsOptions::default()));
     calls.add_released(&call::force_plan(n4()));
     calls.add_released(&call::force(ForceRemove { dead: n4(), cluster: ClusterId(9) }));
     calls.add_released(&call::drain(true));

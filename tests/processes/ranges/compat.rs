@@ -8,7 +8,7 @@ use starling_core::name::BucketName;
 use starling_core::ring::{Epoch, LogDecree};
 use starling_core::settings::AnySetting;
 use starling_core::wall::WallTime;
-use starling_proto::control::{ControlChannel, SettingsChange, call};
+use starling_proto::control::{ControlChannel, SettingsChange, SettingsOptions, call};
 use starling_proto::hello::{Class, Features, Hello};
 use starling_proto::network::{Tcp, dial};
 use starling_proto::{RpcError, call_within};
@@ -139,7 +139,8 @@ async fn assert_backups_are_refused_at(released: &ControlChannel, bucket: &str) 
     assert!(matches!(&refused, RpcError::Server(error) if error.detail.contains("upgrade the CLI")), "{refused:?}");
 
     let changes = [(AnySetting::LAST_BACKUP.to_owned(), Some("1000".to_owned()))].into();
-    let record = call::change_settings(SettingsChange { bucket: bucket.parse().unwrap(), changes });
+    let record =
+        call::change_settings(SettingsChange { bucket: bucket.parse().unwrap(), changes }, SettingsOptions::default());
     let refused = released.ask(call_within(WITHIN), &record).await.unwrap().unwrap_err();
     assert!(refused.to_string().contains("upgrade the CLI"), "{refused}");
 }

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use starling_client::{Client, Error, ErrorKind};
-use starling_proto::control::{SettingsChange, call};
+use starling_proto::control::{SettingsChange, SettingsOptions, call};
 use starling_tests::{Cluster, blocking, eventually, level, previous_release};
 
 const WITHIN: Duration = Duration::from_secs(30);
@@ -12,7 +12,13 @@ const WITHIN: Duration = Duration::from_secs(30);
 async fn set_ttl_of_views(cluster: &Cluster, client: &Client, index: usize) -> Result<(), Error> {
     let bucket = client.counters("views").unwrap().as_bucket().name().clone();
     let change = SettingsChange { bucket, changes: [("ttl".to_owned(), Some("3600000".to_owned()))].into() };
-    cluster.control(index).await.unwrap().try_ask(call::change_settings(change), WITHIN).await.map(drop)
+    cluster
+        .control(index)
+        .await
+        .unwrap()
+        .try_ask(call::change_settings(change, SettingsOptions::default()), WITHIN)
+        .await
+        .map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

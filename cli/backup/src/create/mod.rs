@@ -525,11 +525,15 @@ async fn redated_catalog(target: &Target, cluster: &Lineage, clock: &ClusterCloc
 }
 
 /// Returns the buckets for which the node has refused.
+///
+/// This needs no majority, so that a backup can begin during an outage. If the setting is lost, the cursors expire, and the
+/// next point scans the bucket again.
 async fn turn_feeds_on(control: &ControlClient, buckets: &Buckets) -> Result<BTreeMap<BucketName, Setback>, Error> {
     let mut refused = BTreeMap::new();
     for bucket in buckets.names.iter().filter(|bucket| !buckets.settings.has_feed(bucket)) {
         let changes = [(AnySetting::FEED.to_owned(), Some("on".to_owned()))].into();
-        let changed = control.change_settings(SettingsChange { bucket: bucket.clone(), changes }, CALL_TIMEOUT);
+        let changed =
+            control.change_settings_without_majority(SettingsChange { bucket: bucket.clone(), changes }, CALL_TIMEOUT);
         match changed.await.map_err(Error::from) {
             Ok(_) => {}
             Err(error) if error.kind().is_temporary() => return Err(error),

@@ -80,7 +80,7 @@ impl Reading<'_> {
         let is_allowed = caller.method == LoginMethod::None || (may_read && may_follow);
         if is_allowed && !has_feed {
             let changes = [(AnySetting::FEED.to_owned(), Some("on".to_owned()))].into();
-            control.change_settings(SettingsChange { bucket, changes }, CALL_TIMEOUT).await?;
+            control.change_settings_without_majority(SettingsChange { bucket, changes }, CALL_TIMEOUT).await?;
         }
         Ok(is_allowed)
     }

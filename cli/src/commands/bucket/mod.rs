@@ -24,7 +24,9 @@ use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::settings::{AnySetting, Changes, Registers, Setting, Settings};
 use starling_core::wall::Lifetime;
 use starling_proto::access::WhoamiReply;
-use starling_proto::control::{OVERWRITE_TIMEOUT, SIZES_TIMEOUT, SYNC_TIMEOUT, SettingsChange, call};
+use starling_proto::control::{
+    OVERWRITE_TIMEOUT, SETTINGS_TIMEOUT, SIZES_TIMEOUT, SYNC_TIMEOUT, SettingsChange, SettingsOptions, call,
+};
 
 use crate::args::{BucketArg, Global, parse_duration, type_parser_where};
 use crate::commands::cluster::{parse_replicas, run_stage};
@@ -49,7 +51,8 @@ Examples:
   starling bucket drop drafts
 
 The rules, --replicas and --siblings, are part of the layout: they are staged, `cluster plan` shows their effect, and `cluster \
-commit` applies them. The other options are settings: they take effect at once on all reachable nodes. \
+commit` applies them. The other options are settings: they need a majority of the members, and take effect at once on all \
+reachable nodes. \
 A bucket with a --type has settings of its own, but no rules of its own. The type `ordered` follows the rules of the \
 plain bucket with the same name.";
 
@@ -174,6 +177,10 @@ struct SettingsArgs {
     /// Whether the nodes log the bucket's changes for `starling watch`: on or off. Turning it off makes all cursors expire
     #[arg(long, value_name = "STATE", value_parser = parse_feed, conflicts_with_all = RULES)]
     feed: Option<Text>,
+    /// Change the settings even if the node reaches no majority of the members. The other members keep their settings until
+    /// they are back, and the change is lost if the members that have it lose their disks
+    #[arg(long, conflicts_with_all = RULES)]
+    allow_minority: bool,
 }
 
 /// A value in the form that nodes store. None clears the setting.
@@ -264,7 +271,9 @@ async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Glo
             Failure::usage(format!("--replicas and --siblings do not apply to {}", bucket.bucket_type())).hint(hint)
         );
     }
-    let (levels, changes) = (settings.levels(), settings.changes());
+    let options = SettingsOptions { allow_minority: settings.allow_minority };
+    let levels = settings.levels();
+    let changes = settings.changes();
     if changes.is_empty() {
         let member = MemberConnection::open(global, STATUS_LIMIT).await?;
         if rules.siblings == Some(Siblings::LastWriteWins) {
@@ -281,7 +290,7 @@ async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Glo
             named.check_implied(global, &session).await?;
         }
     }
-    let (layout, registers, names) = set(global, &bucket, levels, changes, out).await?;
+    let (layout, registers, names) = set(global, &bucket, levels, changes, options, out).await?;
     out.print(&BucketReport::new(&layout, &bucket, Some(&registers), &names))?;
     Ok(())
 }
@@ -349,6 +358,7 @@ async fn set(
     bucket: &BucketName,
     [r, pr, w, pw]: [Level; 4],
     changes: Changes,
+    options: SettingsOptions,
     out: &Out,
 ) -> Result<(Arc<Layout>, Registers, Names), Failure> {
     let member = MemberConnection::open(global, STATUS_LIMIT).await?;
@@ -356,9 +366,9 @@ async fn set(
     let copies = layout.replicas_of(bucket);
     let possible = Quorum::of_read(r, pr, copies).and(Quorum::of_write(w, pw, copies));
     possible.map_err(impossible)?;
-    let registers =
-        member.control.change_settings(SettingsChange { bucket: bucket.clone(), changes }, STATUS_LIMIT).await;
-    let registers = registers.map_err(|error| member.failure(error, Intent::Write(None)))?;
+    let change = call::change_settings(SettingsChange { bucket: bucket.clone(), changes }, options);
+    let registers = member.control.try_ask(change, SETTINGS_TIMEOUT + STATUS_LIMIT).await;
+    let registers = registers.map_err(|error| member.failure(error.into_details(), Intent::Write(None)))?;
     // The change is already stored. If `sync_bucket` fails or is unsupported, gossip spreads the change within seconds.
     for name in member.control.try_ask(call::sync_bucket(bucket.clone()), 2 * SYNC_TIMEOUT).await.unwrap_or_default() {
         out.note(format!("{name} has not confirmed the change, and uses its old settings until gossip reaches it"));

@@ -17,13 +17,14 @@ use starling_core::layout::{BucketRules, LayoutVersion};
 use starling_core::name::BucketName;
 use starling_core::ring::{Phase, Ring};
 use starling_core::settings::BucketSettings;
-use starling_proto::control::{ControlError, OverwriteError, SettingsChange};
+use starling_proto::control::{ControlError, OverwriteError, SettingsChange, SettingsOptions};
 
 use self::mapping::{Owner, Properties, Reasons, Update};
 use crate::http::body::Limit;
 use crate::http::error::{HttpError, json_error};
 use crate::http::guard::Authorized;
-use crate::http::target::{bucket_of, split_bucket_type};
+use crate::http::parameters::flag;
+use crate::http::target::{Query, bucket_of, split_bucket_type};
 use crate::http::{Answer, Api, json, text};
 use crate::support::telemetry::labels::Outcome;
 
@@ -50,8 +51,10 @@ pub async fn of_type(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
 
 pub async fn set(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
     let bucket = bucket_of(request.uri())?;
+    let options = options_of(request.uri())?;
+    check_majority(&api, &bucket, &options).await?;
     match requested_update(&api, Owner::Bucket(bucket.clone()), request).await? {
-        Ok(update) => apply(&api, &who, bucket, update).await,
+        Ok(update) => apply(&api, &who, bucket, update, &options).await,
         Err(reasons) => Ok(rejection(&reasons)),
     }
 }
@@ -69,8 +72,25 @@ pub async fn set_type(State(api): State<Arc<Api>>, request: Request) -> Answer {
 
 pub async fn reset(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, uri: Uri) -> Answer {
     let bucket = bucket_of(&uri)?;
+    let options = options_of(&uri)?;
+    check_majority(&api, &bucket, &options).await?;
     let update = properties(&api, Owner::Bucket(bucket.clone()))?.reset();
-    apply(&api, &who, bucket, update).await
+    apply(&api, &who, bucket, update, &options).await
+}
+
+/// Ignores other parameters, because Riak's clients send some.
+fn options_of(uri: &Uri) -> Result<SettingsOptions, HttpError> {
+    let allow_minority = flag(&mut Query::of(uri), "allow_minority")? == Some(true);
+    Ok(SettingsOptions { allow_minority })
+}
+
+/// An update leaves out the properties that have their value already. So this comes first, and brings the current values.
+async fn check_majority(api: &Api, bucket: &BucketName, options: &SettingsOptions) -> Result<(), HttpError> {
+    api.node.cluster.serving_ring().map_err(|not| api.error(not.into()))?;
+    if options.allow_minority {
+        return Ok(());
+    }
+    api.node.bucket_config.check_majority(bucket).await.map_err(HttpError::unavailable)
 }
 
 /// During a change of the ring, the rules are those of the newest layout.
@@ -102,7 +122,7 @@ fn rejection(reasons: &Reasons) -> Response {
 }
 
 /// Applies an update. The rules are changed before the settings, because they need a majority vote, which can fail.
-async fn apply(api: &Api, who: &Authorized, bucket: BucketName, update: Update) -> Answer {
+async fn apply(api: &Api, who: &Authorized, bucket: BucketName, update: Update, options: &SettingsOptions) -> Answer {
     let Update { rules, settings, overwrites } = update;
     if overwrites {
         api.node.overwriting.accept_mode(&who.caller, &bucket).await.map_err(overwrite_error)?;
@@ -120,6 +140,9 @@ async fn apply(api: &Api, who: &Authorized, bucket: BucketName, update: Update) 
         let (sync, change) =
             (Arc::clone(&api.node.settings), SettingsChange { bucket: bucket.clone(), changes: settings });
         audited(api, who, act, async move { sync.set(change).await.map_err(control_error) }).await?;
+        if !options.allow_minority {
+            api.node.bucket_config.confirm_majority(&bucket).await.map_err(control_error)?;
+        }
     }
     match version {
         Some(version) if !settles(api, version).await => {

@@ -95,9 +95,8 @@ async fn a_cut_off_node_holds_the_claim_back_only_where_it_can_acknowledge_write
     wait_seen(&cluster, &[1, 2], &[3], false).await;
     let complete = last_point(&target, 0, &[]);
 
-    for index in 1..=3 {
-        run(&Starling::of_node(&cluster, index), "bucket set orders --w 1");
-    }
+    run(&Starling::of_node(&cluster, 1), "bucket set orders --w 1");
+    run(&starling, "bucket set orders --w 1 --allow-minority");
     let alone = cluster.client_reaching(&[3]).await;
     alone.bucket("orders").unwrap().put("late", "2").w(level("1")).await.unwrap();
     let follower = Follower::start(&begun_in_cut, &[]);

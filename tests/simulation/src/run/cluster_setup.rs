@@ -111,7 +111,7 @@ async fn make_sloppy(network: &NetworkHandle, bucket: &BucketName) -> Result<(),
     let control = ControlClient::connect_over(network, &HostId(0).address().to_string()).await?;
     let changes = [Setting::Pr, Setting::Pw].map(|setting| (setting.name().to_owned(), Some("0".to_owned())));
     let change = SettingsChange { bucket: bucket.clone(), changes: changes.into() };
-    control.change_settings(change, Duration::from_secs(5)).await.map(drop)
+    control.change_settings_without_majority(change, Duration::from_secs(5)).await.map(drop)
 }
 
 /// The buckets with rules of their own.

@@ -111,7 +111,7 @@ impl Simulation {
         self.has_lost_data(index) && !is_new_node && !self.serves(index)
     }
 
-    fn has_lost_data(&self, index: usize) -> bool {
+    pub(super) fn has_lost_data(&self, index: usize) -> bool {
         self.disk_losses.contains_key(&index) || self.servers[index].disk.memory.is_damaged()
     }
 

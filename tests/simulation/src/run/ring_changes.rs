@@ -86,8 +86,8 @@ impl Simulation {
         self.names.identity(node).name.clone()
     }
 
-    /// Checks that all serving nodes have the same settings, including every acknowledged change. A change may be on
-    /// only one disk when it is acknowledged, so the loss of that disk excuses a missing change.
+    /// Checks that all serving nodes have the same settings, including every acknowledged change. See
+    /// [`Simulation::may_have_lost_setting`] for the exception.
     pub(super) fn settings_mismatch(&self) -> Option<String> {
         let serving = (0..self.servers.len()).filter(|index| self.serves(*index));
         let settings = serving.filter_map(|index| Some((index, self.servers[index].node()?.cluster.store.settings())));
@@ -101,7 +101,7 @@ impl Simulation {
         };
         for (node, bucket, registers) in &lock(&self.shared).acknowledged_settings {
             for (name, _) in registers.iter().filter(|(name, register)| !is_stored(bucket, name, register)) {
-                if self.disk_losses.contains_key(&node.0) {
+                if self.may_have_lost_setting(*node) {
                     LOST_SETTING.count_once();
                 } else {
                     return Some(format!("the setting {name} was acknowledged, but no node has it"));
@@ -109,6 +109,15 @@ impl Simulation {
             }
         }
         None
+    }
+
+    /// Whether all copies of a change that this node has acknowledged may be gone. A majority has a second copy, unless
+    /// another node has lost data too, or the members have changed.
+    fn may_have_lost_setting(&self, node: HostId) -> bool {
+        let has_other_loss = (0..self.servers.len()).any(|index| index != node.0 && self.has_lost_data(index));
+        let has_second_copy =
+            asks_majority(node) && self.scenario.members > 1 && !self.scenario.changes_ring() && !has_other_loss;
+        self.disk_losses.contains_key(&node.0) && !has_second_copy
     }
 
     /// Waits until the ring has been settled for [`LATE_PROPOSAL`], then starts new nodes on the machines of dead members.
@@ -191,16 +200,22 @@ async fn change_setting(
 ) -> Result<Registers, ClientError> {
     let control = ControlClient::connect_over(network, &node.address().to_string()).await?;
     let bucket = change.bucket.clone();
-    let registers = control.change_settings(change, SET_TIMEOUT).await?;
-    // Sync only on even-numbered nodes, to also cover released clients, which rely on gossip.
-    if node.0.is_multiple_of(2) {
-        let (ask, registers) = (call::sync_bucket(bucket.clone()), registers.clone());
-        lock(shared).settings_sync = Some(SyncCall { node, bucket, registers, available: None, unconfirmed: None });
-        let answer = control.try_ask(ask, SET_TIMEOUT).await.ok();
-        let sync = &mut lock(shared).settings_sync;
-        *sync = sync.take().zip(answer).map(|(call, names)| SyncCall { unconfirmed: Some(names), ..call });
+    if !asks_majority(node) {
+        return control.change_settings_without_majority(change, SET_TIMEOUT).await;
     }
+    let registers = control.change_settings(change, SET_TIMEOUT).await?;
+    let ask = call::sync_bucket(bucket.clone());
+    lock(shared).settings_sync =
+        Some(SyncCall { node, bucket, registers: registers.clone(), available: None, unconfirmed: None });
+    let answer = control.try_ask(ask, SET_TIMEOUT).await.ok();
+    let sync = &mut lock(shared).settings_sync;
+    *sync = sync.take().zip(answer).map(|(call, names)| SyncCall { unconfirmed: Some(names), ..call });
     Ok(registers)
+}
+
+/// A change through any other node allows a minority and relies on gossip, so that both sides of a partition get changes.
+fn asks_majority(node: HostId) -> bool {
+    node.0.is_multiple_of(2)
 }
 
 async fn propose(network: &NetworkHandle, node: HostId, changes: &[Change]) -> Result<Committed, ClientError> {

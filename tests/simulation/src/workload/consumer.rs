@@ -168,7 +168,10 @@ impl Consumer {
         let changes = [(AnySetting::FEED.to_owned(), Some("on".to_owned()))].into();
         let change = SettingsChange { bucket: bucket.name().clone(), changes };
         let set = async {
-            ControlClient::connect_over(&self.network, &address).await?.change_settings(change, TIMEOUT).await
+            ControlClient::connect_over(&self.network, &address)
+                .await?
+                .change_settings_without_majority(change, TIMEOUT)
+                .await
         };
         if set.await.is_err() {
             tokio::time::sleep(PAUSE).await;

@@ -138,7 +138,10 @@ impl<'a> Worker<'a> {
                     let changes = [(AnySetting::FEED.to_owned(), Some("on".to_owned()))].into();
                     self.control()
                         .await?
-                        .change_settings(SettingsChange { bucket: bucket(self.number), changes }, TIMEOUT)
+                        .change_settings_without_majority(
+                            SettingsChange { bucket: bucket(self.number), changes },
+                            TIMEOUT,
+                        )
                         .await?;
                     return Ok(());
                 }
