@@ -333,7 +333,9 @@ async fn check_write_options(cluster: &Cluster, replaced: usize) {
         assert!(expires.is_some() && read.expires(0) == expires, "{expires:?}, then {:?}", read.expires(0));
     }
     assert_eq!(client.bucket("options").unwrap().keys().await.unwrap().keys.len(), 2 * replaced);
-    assert_eq!(Starling::of(cluster).run(&["export", "options"]).text().matches("figs,milk").count(), 2 * replaced);
+    let export = Starling::of(cluster).run(&["export", "options"]);
+    assert_eq!(export.code, Some(0), "{}", export.stderr);
+    assert_eq!(export.text().matches("figs,milk").count(), 2 * replaced);
 }
 
 async fn check_admin_commands(cluster: &Cluster, replaced: usize) {
