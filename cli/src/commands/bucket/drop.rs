@@ -14,7 +14,7 @@ use starling_core::bucket_type::RulesSource;
 use starling_core::layout::{BucketRules, LayoutVersion};
 use starling_core::name::BucketName;
 use starling_core::settings::{AnySetting, Changes};
-use starling_proto::control::{SIZES_TIMEOUT, call};
+use starling_proto::control::{SIZES_TIMEOUT, SettingsOptions, call};
 use starling_proto::deadline_in;
 
 use crate::args::{BucketArg, Global, parse_duration};
@@ -193,7 +193,7 @@ impl Removal<'_> {
         let changes: Changes = set.map(|(name, _)| (name.clone(), None)).collect();
         if !changes.is_empty() {
             let names = changes.keys().filter(|name| !AnySetting::is_hidden(name)).cloned().collect();
-            super::set(global, &self.bucket, Default::default(), changes, self.out).await?;
+            super::set(global, &self.bucket, Default::default(), changes, SettingsOptions::default(), self.out).await?;
             report.settings = names;
         }
         Ok(())
