@@ -159,6 +159,7 @@ pub fn coordinate(
     let sibling = Sibling { dot, stamp, request: write.request, value_hash, value: write.value };
     let trace = sibling.trace();
     let may_be_dropped = write.kind == ValueKind::LastWriteWins && !write.is_retry && object.may_be_late(write.request);
+    let may_exceed_limits = may_be_dropped && sibling.value.size() <= limits.bytes;
     let mut after = object.clone();
     if may_be_dropped {
         add_possibly_late(&mut after, &write.seen, sibling, limits);
@@ -168,7 +169,7 @@ pub fn coordinate(
     if write.is_retry {
         after.add_receipt(trace);
     }
-    check_limits(object, &after, if may_be_dropped { &HIGHEST_LIMITS } else { limits })?;
+    check_limits(object, &after, if may_exceed_limits { &HIGHEST_LIMITS } else { limits })?;
     if fault::is_on(Fault::ExpireByWriting) {
         after.forget_expired(write.wall.wall());
     }
