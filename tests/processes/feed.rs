@@ -20,7 +20,7 @@ use starling_proto::data::spawn_client;
 use starling_proto::feed::{FEED_OFF, FeedRequest};
 use starling_proto::hello::{Class, Hello};
 use starling_proto::network::{Tcp, dial};
-use starling_tests::{Cluster, PATIENT_NODES, Starling, blocking, eventually, level, text};
+use starling_tests::{Cluster, PATIENT_NODES, Starling, blocking, eventually, level, text, texts};
 use tokio::time::{sleep, timeout};
 
 /// Only a hang takes this long.
@@ -307,4 +307,21 @@ async fn the_cli_resumes_from_its_cursor_file_after_it_was_killed() {
     let piped = starling.error(2, &["watch", "carts", "--cursor-file", file.to_str().unwrap(), "--until-caught-up"]);
     assert!(text(&piped["hint"]).contains("--exec"), "{piped}");
     assert_eq!(fs::read(&file).unwrap(), saved, "the cursor does not pass events that nobody has read");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scan_of_a_feed_stores_a_value_on_a_majority_before_it_shows_the_value() {
+    let mut cluster = Cluster::start_without_anti_entropy(3).await;
+    let client = cluster.patient_client().await;
+    let carts = client.bucket("carts").unwrap();
+    turn_feed_on(&Starling::of_node(&cluster, 1), "carts");
+    cluster.kill_noticed(&[2, 3]).await;
+    carts.put("alice", "figs").w(level("one")).await.unwrap();
+    cluster.restart(2).await;
+
+    let mut pages = carts.watch().with_scan().pages();
+    let is_change = |event: &Event| matches!(event, Event::Change(_));
+    let read = async { while !pages.try_next().await.unwrap().unwrap().events.iter().any(is_change) {} };
+    timeout(WAIT, read).await.unwrap();
+    assert_eq!(texts(&cluster.own_copy(&client, 2, "carts", "alice").await.unwrap()), ["figs"]);
 }

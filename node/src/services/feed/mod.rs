@@ -198,7 +198,7 @@ impl Feed {
             options: ScanOptions { allow_incomplete: true, ..ScanOptions::default() },
             ..ScanRequest::new(selection.bucket.clone())
         };
-        let page = Arc::clone(&self.coordinator).scan(request.clone(), scan).await?;
+        let page = Arc::clone(&self.coordinator).scan_for_feed(request.clone(), scan).await?;
         if self.renew_watermarks(&request, selection, &mut cursor, &BTreeSet::new()).await? == Past::Undone {
             return self.rescan(&request, selection).await;
         }

@@ -24,13 +24,23 @@ impl Coordinator {
         self: &Arc<Self>,
         request: &Request,
         bucket: &BucketName,
-        differing: Vec<(&Bytes, &mut Object)>,
+        mut differing: Vec<(&Bytes, &mut Object)>,
+    ) {
+        let has_siblings = bucket.properties().has_siblings();
+        differing.retain(|(_, object)| has_siblings && object.possibly_late_siblings().next().is_some());
+        self.read_with_repair(request, bucket, differing).await;
+    }
+
+    /// Reads each key with repair from all available primaries, and merges the result into its object. An object stays as it
+    /// is if its read fails, or has not ended within [`PATIENCE`].
+    pub(in crate::services::coordinator) async fn read_with_repair(
+        self: &Arc<Self>,
+        request: &Request,
+        bucket: &BucketName,
+        objects: Vec<(&Bytes, &mut Object)>,
     ) {
         let mut limit = None;
-        for (key, object) in differing {
-            if !bucket.properties().has_siblings() || object.possibly_late_siblings().next().is_none() {
-                continue;
-            }
+        for (key, object) in objects {
             let Ok(key) = ObjectKey::new(bucket.clone(), key.clone()) else { continue };
             let primaries = request.ring.read().primaries_of(&key);
             let available = primaries.iter().filter(|node| self.cluster.is_available(**node)).count();

@@ -13,8 +13,9 @@
 //! A strict bucket is read with the primaries' votes instead (`votes.rs`). If it is sparse, or a member runs release 4, the
 //! steps above find its keys, and each key is then read like a get.
 //!
-//! A scan repairs nothing, and so it needs no GC fence.
+//! A scan stores nothing itself, and so it needs no GC fence. The feed's scan repairs some keys with gets (`copies.rs`).
 
+mod copies;
 mod equal_trees;
 mod merge;
 mod page;
@@ -52,6 +53,14 @@ struct ScanRead<'a> {
     trees: EqualTrees,
     ahead: ReadAhead,
     votes: Votes,
+    reader: Reader,
+}
+
+/// Who gets the page.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reader {
+    Client,
+    Feed,
 }
 
 impl Coordinator {
@@ -60,6 +69,23 @@ impl Coordinator {
     /// # Errors
     /// [`RequestError::Incomplete`] if too few nodes answer, [`RequestError::Invalid`] for a partition that the ring lacks.
     pub async fn scan(self: Arc<Self>, request: Request, scan: ScanRequest) -> Result<ScanPage, RequestError> {
+        self.scan_for(Reader::Client, request, scan).await
+    }
+
+    /// Like [`Coordinator::scan`], but first repairs the keys whose state is on fewer replicas than a majority.
+    ///
+    /// # Errors
+    /// The same as for [`Coordinator::scan`].
+    pub async fn scan_for_feed(self: Arc<Self>, request: Request, scan: ScanRequest) -> Result<ScanPage, RequestError> {
+        self.scan_for(Reader::Feed, request, scan).await
+    }
+
+    async fn scan_for(
+        self: Arc<Self>,
+        reader: Reader,
+        request: Request,
+        scan: ScanRequest,
+    ) -> Result<ScanPage, RequestError> {
         self.check_served(&scan.bucket)?;
         let state = PageState::new(scan.options.allow_incomplete);
         let mut page = PageBuilder::new(scan, request.ring.read().partitions())?;
@@ -72,6 +98,7 @@ impl Coordinator {
             trees: EqualTrees::up_to(page.last()),
             ahead: ReadAhead::up_to(page.last()),
             votes: Votes::default(),
+            reader,
         };
         let mut has_advanced = false;
         while let Some(step) = page.next_step() {

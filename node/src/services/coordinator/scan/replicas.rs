@@ -7,15 +7,17 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use starling_core::ids::NodeId;
 use starling_core::name::{MAX_KEY_BYTES, ObjectKey};
+use starling_core::object::Object;
 use starling_core::paging::{Reach, Scope};
 use starling_core::report::{Failure, Refusal};
 use starling_core::token::Partition;
 use starling_proto::peer::{List, ListReply};
 use starling_storage::store::scans::{ScanStep, Scanned};
 
-use super::ScanRead;
+use super::copies::Copies;
 use super::merge::Merge;
 use super::read_ahead::MAX_KEYS_AHEAD;
+use super::{Reader, ScanRead};
 use crate::services::coordinator::paging::{StepError, StepReply};
 use crate::services::coordinator::{Coordinator, Request};
 
@@ -31,12 +33,13 @@ impl ScanRead<'_> {
             self.read_ahead(step, partitions).await;
         }
         if let Some(listed) = self.ahead.outlines(step) {
-            let scanned = self.fetch_values(step, Merge::new(Scanned::default(), listed, step.values)).await?;
+            let copies = self.copies_of(step, listed.iter().map(|(_, reply)| reply.keys.as_slice()));
+            let scanned = self.fetch_values(step, Merge::new(Scanned::default(), listed, step.values), copies).await?;
             self.admit_first(&scanned)?;
             return Ok(scanned);
         }
-        let merge = self.merge_outlines(step).await?;
-        let scanned = self.fetch_values(step, merge).await?;
+        let (merge, copies) = self.merge_outlines(step).await?;
+        let scanned = self.fetch_values(step, merge, copies).await?;
         self.ahead.note_step(step, &scanned);
         Ok(scanned)
     }
@@ -58,7 +61,7 @@ impl ScanRead<'_> {
         self.ahead.fill(partitions, listed, partition_of);
     }
 
-    async fn merge_outlines(&mut self, step: &ScanStep) -> Result<Merge, StepError> {
+    async fn merge_outlines(&mut self, step: &ScanStep) -> Result<(Merge, Option<Copies>), StepError> {
         let node = self.node;
         let request = self.request.clone();
         let scope = node.scan_scope(&request, step, step.partition..=step.partition);
@@ -88,11 +91,33 @@ impl ScanRead<'_> {
                 }
             })
             .await;
-        let listed = gathered.covered()?.into_iter().filter_map(|(ask, reply)| Some((ask.node, reply?)));
-        Ok(Merge::new(own, listed.collect(), step.values))
+        let replies = gathered.covered()?;
+        let mut copies = None;
+        if replies.iter().any(|(_, reply)| reply.is_some()) {
+            let held =
+                replies.iter().map(|(_, reply)| reply.as_ref().map_or(own.records.as_slice(), |reply| &reply.keys));
+            copies = self.copies_of(step, held);
+        }
+        let listed = replies.into_iter().filter_map(|(ask, reply)| Some((ask.node, reply?)));
+        Ok((Merge::new(own, listed.collect(), step.values), copies))
     }
 
-    async fn fetch_values(&self, step: &ScanStep, mut merge: Merge) -> Result<Scanned, StepError> {
+    /// None if the scan repairs nothing. A strict key shows only chosen states anyway.
+    fn copies_of<'r>(&self, step: &ScanStep, held: impl Iterator<Item = &'r [(Bytes, Object)]>) -> Option<Copies> {
+        if self.reader == Reader::Client || step.bucket.properties().uses_paxos() {
+            return None;
+        }
+        let mut copies = Copies::default();
+        held.for_each(|records| copies.add(records));
+        Some(copies)
+    }
+
+    async fn fetch_values(
+        &self,
+        step: &ScanStep,
+        mut merge: Merge,
+        copies: Option<Copies>,
+    ) -> Result<Scanned, StepError> {
         for (node, keys) in merge.lacking(MAX_FETCHED) {
             let keys: Result<Vec<_>, _> =
                 keys.into_iter().map(|key| ObjectKey::new(step.bucket.clone(), key)).collect();
@@ -105,7 +130,17 @@ impl ScanRead<'_> {
         let records = scanned.records.iter_mut().map(|(key, object)| (&*key, object));
         let differing = records.filter(|(key, _)| differing.contains(*key)).collect();
         self.node.drop_late_attempts(&self.request, &step.bucket, differing).await;
+        if let Some(copies) = copies {
+            self.repair_minority_states(step, &mut scanned, &copies).await;
+        }
         Ok(scanned)
+    }
+
+    async fn repair_minority_states(&self, step: &ScanStep, scanned: &mut Scanned, copies: &Copies) {
+        let replicas = self.request.ring.read().replicas_of(&step.bucket);
+        let mut records: Vec<_> = scanned.records.iter_mut().map(|(key, object)| (&*key, object)).collect();
+        records.retain(|(key, object)| copies.count(key, object) < usize::from(replicas.majority()));
+        self.node.read_with_repair(&self.request, &step.bucket, records).await;
     }
 
     /// Only the first record can exceed the bytes that the page has reserved.
