@@ -67,7 +67,7 @@ const SLOW_TO_FIND: [Fault; 19] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 67] = [
+const KNOWN_SEEDS: [(Fault, u64); 69] = [
     (Fault::ReadBeforeSync, 63),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 82),
@@ -135,6 +135,8 @@ const KNOWN_SEEDS: [(Fault, u64); 67] = [
     (Fault::IgnoreVerdicts, 3),
     (Fault::JudgeRetryOnOwnCopy, 4),
     (Fault::TrustDelayedAttempt, 16),
+    (Fault::ForgetDroppedReceipts, 37),
+    (Fault::RepeatAddition, 11),
 ];
 
 /// The distance between the first seeds of two searches.
