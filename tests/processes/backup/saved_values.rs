@@ -65,7 +65,13 @@ async fn a_key_is_restored_although_it_exceeds_the_limits_that_were_saved_with_i
     // The limits keep even their versions, so a killed restore cannot leave them changed.
     run(&starling, "delete-all copy -y");
     let control = cluster.control(1).await.unwrap();
-    let registers = async || control.settings(HOUR).await.unwrap().registers(&"copy".parse().unwrap()).cloned();
+    let registers = async || {
+        let settings = control.settings(HOUR).await.unwrap();
+        let mut registers = settings.registers(&"copy".parse().unwrap()).cloned().unwrap();
+        // Each restore renews its mark.
+        registers.remove("restored").unwrap();
+        registers
+    };
     let before = registers().await;
     assert_eq!(counts(&target.restore(&["--into", "copy"])), "1 created");
     assert_eq!(registers().await, before);

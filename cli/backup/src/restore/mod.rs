@@ -87,7 +87,7 @@ pub struct RestoreOptions {
     pub network: Arc<dyn Network>,
 }
 
-/// A restore whose files are chosen. Nothing in the cluster changes before [`Restore::mark_buckets`].
+/// A restore whose files are chosen. Nothing in the cluster changes before [`Restore::restore_names`].
 pub struct Restore {
     client: Client,
     /// The node that has answered first. The addresses in the layout may not be reachable from this machine.

@@ -53,7 +53,8 @@ impl Restore {
         Ok(())
     }
 
-    /// Marks the buckets as copies, so that they can be linked only to empty buckets. Call this before any other change.
+    /// Marks the buckets as copies, so that they can be linked only to empty buckets. Call this before any other change
+    /// of the buckets.
     ///
     /// # Errors
     /// A bucket is linked and the node needs an upgrade, or the cluster has failed.

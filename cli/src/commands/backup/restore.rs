@@ -272,8 +272,8 @@ async fn restore_definitions(
     cluster: &Cluster,
     restore: &mut Restore,
 ) -> Result<(Vec<String>, Vec<String>), BackupError> {
-    restore.mark_buckets().await?;
     restore.restore_names().await?;
+    restore.mark_buckets().await?;
     let mut notes = restore.restore_settings(false).await?;
     restore.create_tables().await?;
     let users = match restore.users().filter(|_| args.users) {

@@ -63,8 +63,8 @@ impl Regions {
                 "a call marks at most {MARKS_PER_CALL} buckets, which are linked"
             )));
         }
-        for (at, bucket) in buckets.into_iter().enumerate() {
-            self.mark_restored(bucket, times.get(at).copied()).await.map_err(unavailable)?;
+        for (index, bucket) in buckets.into_iter().enumerate() {
+            self.mark_restored(bucket, times.get(index).copied()).await.map_err(unavailable)?;
         }
         Ok(())
     }
