@@ -231,8 +231,8 @@ impl ControlClient {
     /// them. The change reaches the other nodes within seconds.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] if a setting is not valid, or if the node does not serve or reaches no majority. Nothing
-    /// has changed then. After [`ClientError::Incomplete`], the change may spread or be lost: repeat it.
+    /// [`ClientError::Invalid`] if a setting is not valid, or if the node does not serve or reaches no majority.
+    /// Nothing has changed then. After [`ClientError::Incomplete`], the change may spread or be lost: repeat it.
     pub async fn change_settings(&self, change: SettingsChange, within: Duration) -> Result<Registers, ClientError> {
         self.try_call(call::change_settings(change, SettingsOptions::default()), within).await
     }

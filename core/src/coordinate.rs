@@ -214,9 +214,9 @@ pub(crate) fn next_stamp(object: &Object, write: &Mutation) -> Hlc {
     Hlc::next(write.wall, if fault::is_on(Fault::WallStampOnly) { None } else { seen })
 }
 
-/// Adds a last-write-wins write that other replicas may drop as a late attempt (R38). So the values that its writer has not
-/// seen stay. If the key is full, only the values that began later stay. Otherwise the writes of a client whose clock is
-/// behind would pile up.
+/// Adds a last-write-wins write that other replicas may drop as a late attempt (R38). So the values that its writer has
+/// not seen stay. If the key is full, only the values whose writes began later stay, so that the writes of a client
+/// whose clock is behind do not pile up.
 fn add_possibly_late(object: &mut Object, seen: &CausalContext, sibling: Sibling, limits: &ObjectLimits) {
     let (dot, request) = (sibling.dot, sibling.request);
     object.supersede(seen, sibling);

@@ -41,7 +41,7 @@ use crate::wall::WallTime;
 /// Number of superseded requests that an object remembers. All but one of them are the newest.
 pub const RING_SIZE: usize = 8;
 
-/// A retry is refused if its id is dated further ahead of the cluster's time.
+/// A retry is refused if its id is dated more than this ahead of the cluster's time.
 pub const MAX_DATE_AHEAD: Duration = Duration::from_mins(10);
 
 /// A key is hot if all its newest traces are younger than this.
@@ -149,8 +149,8 @@ impl RequestRing {
         self.traces.first().filter(|_| self.traces.len() == RING_SIZE)?.request.date()
     }
 
-    /// An upper bound on the timestamps of the receipts that were evicted for newer ones, and on the dates of those whose
-    /// writes were replaced. None if the list is not full.
+    /// An upper bound on the timestamps of the receipts that were evicted for newer ones, and on the dates of the
+    /// evicted receipts whose writes were replaced. None if the list is not full.
     pub(crate) fn crowded_out_until(&self) -> Option<WallTime> {
         let stamp = self.receipts.oldest_if_full()?.stamp.wall();
         // A date is later than its timestamp if the client's clock is ahead.

@@ -73,7 +73,8 @@ pub type ExportedAccounts = (Accounts<Permission>, BTreeMap<UserName, Secret>);
 ///
 /// `RestoreUser` adds a user with a hash from a backup. If the user exists, the command changes nothing, unless `replaces` is set.
 ///
-/// `AddUser` refuses the name of a removed user, whose certificates and JWTs would work again. `AddUserReusingName` accepts it.
+/// `AddUser` refuses the name of a removed user, whose certificates and JWTs would work again. `AddUserReusingName`
+/// accepts it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessCommand {
     AddUser { user: UserName, roles: BTreeSet<RoleName>, password: Option<Secret> },

@@ -273,8 +273,8 @@ impl PutRequest {
         self.options.is_retry || (self.request_id.date().is_some() && !self.options.first_attempt)
     }
 
-    /// Whether the writer has chosen an undated id for a write of its own. The ids of imports and restores are hashes of the
-    /// data instead, which all users share.
+    /// Whether the writer has chosen an undated id for a write of its own. The ids of imports and restores are hashes
+    /// of the data instead, which all users share.
     pub fn has_own_id(&self) -> bool {
         (self.options.keeps_receipt || self.options.is_own_id) && self.request_id.date().is_none()
     }

@@ -283,7 +283,7 @@ impl<'a> RecordBatch<'a> {
             gc_index::replace(&mut batch, key, before.gc_reason, after.gc_reason);
             unfinished_index::replace(&mut batch, key, before.is_unfinished, after.is_unfinished);
             let involvement = record.as_ref().map_or(Involvement::None, |record| Involvement::of(&record.object));
-            // A name that a restore has brought is no transaction of this cluster.
+            // A restored name does not count as a transaction of this cluster.
             let is_only_name = involvement == Involvement::Finished && Transaction::names_are_stored_in(name.bucket());
             has_transactions |= involvement != Involvement::None && !is_only_name;
             if name.bucket().is_table_catalog() {

@@ -66,7 +66,7 @@ pub(crate) struct Manifest {
     pub transaction_names: Option<NamesPart>,
 }
 
-/// What a point has of the names of transactions. Only a point with a new cut reads them.
+/// The names of transactions that a point has saved. Only a point with a new cut reads them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NamesPart {
     /// Where the feed of the names continues.

@@ -22,8 +22,8 @@ use crate::{Bucket, Client, Context, Error, Put, Stored};
 ///
 /// An acknowledged increment has counted exactly once. After
 /// [`ErrorKind::IncrementUnknown`](crate::ErrorKind::IncrementUnknown), it has counted at most once. Any other update
-/// is applied once too, or its outcome is unknown. A sloppy quorum or a failover to another region lets a retry apply such an
-/// update again.
+/// is applied once too, or its outcome is unknown. A sloppy quorum or a failover to another region lets a retry apply
+/// such an update again.
 #[must_use = "a request is sent when it is awaited"]
 pub struct TypedUpdate<T> {
     /// Has the key and the options.
@@ -45,7 +45,7 @@ pub struct Updated<T> {
     pub ttl_ignored: bool,
 }
 
-/// The change of an update that a repetition would harm most.
+/// The change in an update that is least safe to repeat.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Change {
     Increment,
@@ -133,9 +133,10 @@ impl<T> TypedUpdate<T> {
         self.put.request_id()
     }
 
-    /// Repeats an update whose outcome is unknown, like [`Put::request`]. With a dated id, an increment, an addition
-    /// or a removal without a context is only confirmed: it succeeds if the earlier attempt was applied, and has the
-    /// [code](Error::code) `request_forgotten` otherwise. So to save the id of a new update, use [`request_id`](Self::request_id).
+    /// Repeats an update whose outcome is unknown, like [`Put::request`]. With a dated id, an increment, an addition or
+    /// a removal without a context is only confirmed: it succeeds if the earlier attempt was applied, and has the
+    /// [code](Error::code) `request_forgotten` otherwise. So to save the id of a new update, use
+    /// [`request_id`](Self::request_id).
     pub fn request(self, id: RequestId) -> TypedUpdate<T> {
         TypedUpdate { put: self.put.request(id), ..self }
     }

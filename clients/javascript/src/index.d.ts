@@ -81,7 +81,7 @@ export class Client {
  * A dated request id for one write. Save it before the write, so that you can repeat the write after a crash.
  *
  * Make the id just before the write. A key throws {@link RequestForgotten} for an id older than the ids it remembers.
- * A set or a map takes this id for a retry, and only confirms most updates with it. Use an id of your own there.
+ * Sets and maps treat this id as a retry, and only confirm most updates with it. Use your own id for them.
  */
 export function newIdempotencyKey(): string;
 

@@ -76,8 +76,8 @@ pub(crate) fn apply(
     Ok(Coordinated::Minted)
 }
 
-/// No read can rule out that a cut-off replica has applied an earlier attempt (R20). An increment would then count twice,
-/// and any other addition would come back after its removal.
+/// No read can rule out that a cut-off replica has applied an earlier attempt (R20). An increment would then count
+/// twice, and any other addition would come back after its removal.
 fn is_retry_only_confirmed(typed: &TypedWrite) -> bool {
     if !typed.is_update() {
         return false;

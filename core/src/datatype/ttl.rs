@@ -20,8 +20,9 @@ use crate::wall::WallTime;
 /// Concurrent extensions can reach their coordinator in any order, and a retry asks for a later time than its first attempt. So
 /// their TTL counts as applied if the key's expiry time is this close.
 const TOLERANCE: Duration = Duration::from_secs(60);
-/// Until their expiry is confirmed, a key keeps this many times its limits in expired entries. Beyond that, additions are
-/// refused. A full key can expire at once, before any update has asked for the confirmation, so one time is too little.
+/// Until their expiry is confirmed, a key keeps this many times its limits in expired entries. Beyond that, additions
+/// are refused. A full key can expire at once, before any update has asked for the confirmation, so a factor of 1 is
+/// too small.
 const UNCONFIRMED_FACTOR: usize = 2;
 
 /// The expiry times of one write.
@@ -84,7 +85,7 @@ fn drop_time(object: &Object, typed: &TypedWrite, asked: Option<WallTime>) -> Re
     if has_room_for_expired(object, current_at, now, UNCONFIRMED_FACTOR) {
         return Ok(current_at);
     }
-    // Even a copy without an extension may have missed one.
+    // A copy that shows no extension of the TTL may still have missed an extension.
     Err(UpdateRefused::UnconfirmedExpiry)
 }
 

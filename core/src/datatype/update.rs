@@ -220,7 +220,8 @@ impl TypedWrite {
         TypedWrite { extends_ttl, ..self }
     }
 
-    /// With `true`, a retry applies the additions of an update without increments, instead of only confirming them (R20).
+    /// With `true`, a retry applies the additions of an update without increments, instead of only confirming them
+    /// (R20).
     pub fn allowing_repeated_additions(self, may_add_twice: bool) -> TypedWrite {
         TypedWrite { may_add_twice, ..self }
     }

@@ -1,5 +1,5 @@
-//! Detects a mismatch between a query and the indexed terms: its values or bounds have a different type or format, so it
-//! would return the wrong keys.
+//! Detects a mismatch between a query and the indexed terms: the query's values or bounds have a different type or
+//! format, so the query would return the wrong keys.
 //!
 //! The query alone proves no mismatch. So an open check names a [`Probe`]: a small query whose terms decide the check.
 
@@ -39,7 +39,7 @@ pub enum Mismatch {
          `starling import --field NAME=number`. If you mean the order of text, add an empty prefix: --prefix '' in the CLI"
     )]
     NumbersAsText,
-    /// Has an example of the indexed format.
+    /// Holds an example of the indexed format.
     #[error(
         "the time in the query has a different format than the times in the index. Times are compared as text, so the \
          query would return the wrong keys. Write the time in this format: {0}"

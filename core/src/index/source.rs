@@ -114,7 +114,8 @@ impl Source {
         terms.filter(|terms| entry_bytes(key, terms) <= MAX_ENTRY_BYTES).unwrap_or_else(|| UNINDEXED.to_vec())
     }
 
-    /// The terms of a value that may be unindexed. An item of a table never is. Adds the bytes that it parses to `read_bytes`.
+    /// The terms of a value that may be unindexed. An item of a table is never unindexed. Adds the bytes that it parses
+    /// to `read_bytes`.
     pub(super) fn all_terms(
         &self,
         key: &ObjectKey,

@@ -1,5 +1,5 @@
-//! [Checks](super::MismatchCheck) the format of the times in a query. Times are text, so `10:00:00Z` sorts after `10:00:00.000000Z`,
-//! and a date sorts before all times of its day.
+//! [Checks](super::MismatchCheck) the format of the times in a query. Times are text, so `10:00:00Z` sorts after
+//! `10:00:00.000000Z`, and a date sorts before all times of its day.
 
 use std::ops::Bound;
 

@@ -13,7 +13,7 @@ use crate::range::{Direction, Span, after_prefix};
 
 /// The most marked keys that a query reads.
 pub const MAX_UNINDEXED: usize = 100;
-/// A step of a query parses no further marked value after this many bytes, which include the decompressed bytes.
+/// A step of a query stops parsing marked values after this many bytes. Decompressed bytes count too.
 pub const MAX_UNINDEXED_BYTES: usize = 128 << 20;
 
 /// The terms of a value cannot be computed, because of its size or its compression.

@@ -5,8 +5,8 @@
 //!
 //! 1. A sibling is *possibly late* if it is so old that its receipt may have been dropped.
 //! 2. After a merge, a replica looks up its possibly late siblings. It supersedes those whose write has been replaced.
-//! 3. A get that has found a possibly late sibling on too few replicas repairs them, and then reads again. A majority has
-//!    stored the retry, so one of the repaired replicas has the receipt.
+//! 3. A get that has found a possibly late sibling on too few replicas repairs them, and then reads again. A majority
+//!    has stored the retry, so one of the repaired replicas has the receipt.
 
 use std::time::Duration;
 

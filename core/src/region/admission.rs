@@ -71,8 +71,8 @@ impl LinkCheck {
 
     /// Finds a bucket that has keys here, and would get further keys from another region.
     ///
-    /// A fill cannot protect the readers of such a bucket. Both regions would refuse the bucket and wait for each other,
-    /// although clients may be using it.
+    /// A fill cannot protect the readers of such a bucket. Both regions would refuse the bucket and wait for each
+    /// other, although clients may be using it.
     pub fn merged_bucket(&self) -> Option<&BucketName> {
         let mut sources = self.regions().filter(|source| origin(source) != origin(&self.own));
         sources.find_map(|source| {
@@ -95,8 +95,8 @@ impl LinkCheck {
         !self.own.profile.buckets.include(bucket)
     }
 
-    /// Whether the bucket does not reach the other region yet. A region between these two forwards only the buckets that
-    /// it has linked itself.
+    /// Whether the bucket does not reach the other region yet. A region between these two forwards only the buckets
+    /// that it has linked itself.
     fn is_joined(&self, bucket: &BucketName) -> bool {
         !are_linked(&self.own, &self.other) && !self.mesh_of(&self.own, Some(bucket)).contains_key(&origin(&self.other))
     }

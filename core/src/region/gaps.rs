@@ -17,13 +17,14 @@ use crate::settings::Settings;
 const MAX_NAMED: usize = 50;
 
 crate::options! {
-    /// What an operator accepts of a link.
+    /// The limitations of a link that the operator accepts.
     pub struct LinkOptions {
         /// Tables, strict buckets and locks may stay in their region.
         optional 1 => pub plain_only: bool,
         /// Each region may have its own TTLs and indexes.
         optional 2 => pub own_settings: bool,
-        /// A bucket may have keys in several regions. Each region then serves the bucket before the other keys have arrived.
+        /// A bucket may have keys in several regions. Each region then serves the bucket before the other keys have
+        /// arrived.
         optional 3 => pub merge: bool,
     }
 }

@@ -50,7 +50,7 @@ impl AnySetting {
     pub const RESTORED: &str = "restored";
     /// The name of [`AnySetting::LastContinuousBackup`].
     pub const LAST_CONTINUOUS_BACKUP: &str = "last_continuous_backup";
-    /// How the names of the marks of [`Settings::mark_overwriting`](super::Settings::mark_overwriting) begin.
+    /// The name prefix of the marks that [`Settings::mark_overwriting`](super::Settings::mark_overwriting) sets.
     pub(super) const OVERWRITES_FOR: &str = "overwrites_for/";
     /// The settings in which backups record their times.
     pub const BACKUP_TIMES: [&str; 2] = [AnySetting::LAST_BACKUP, AnySetting::LAST_CONTINUOUS_BACKUP];

@@ -1,9 +1,10 @@
-//! Which of the buckets that share a sibling mode have asked for last-write-wins. The other bucket would lose concurrent
-//! writes that its writers expect as siblings. So it takes no values while it has that mode.
+//! Records which of the two buckets that share a sibling mode have asked for last-write-wins. A bucket that has not
+//! asked would lose concurrent writes that its writers expect as siblings. So that bucket refuses values while it has
+//! that mode.
 //!
-//! The answer is a *mark* among the registers of the plain bucket: `overwrites_for/` and then a type, or `both`. The latest
-//! mark holds. A mark has no text, so release 5 takes it for a cleared setting. That release passes the mark on, and neither
-//! backs it up nor tries to clear it.
+//! The record is a *mark* among the registers of the plain bucket: `overwrites_for/` and then a type, or `both`. The
+//! latest mark wins. A mark has no text, so release 5 treats it as a cleared setting. That release passes the mark on,
+//! and neither backs it up nor tries to clear it.
 
 use std::time::Duration;
 

@@ -49,7 +49,8 @@ pub enum Fate {
 }
 
 impl AttemptId {
-    /// The nonce of a commit that comes from a [backup](super::SavedName). The backup may lack the writes of that commit.
+    /// The nonce of a commit that comes from a [backup](super::SavedName). The backup may lack the writes of that
+    /// commit.
     pub(super) const RESTORED: u64 = u64::from_be_bytes(*b"restored");
 }
 

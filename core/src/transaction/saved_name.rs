@@ -1,4 +1,5 @@
-//! The name of a transaction in a backup. A new cluster would otherwise apply a repetition of a restored transaction again.
+//! The name of a transaction in a backup. A new cluster would otherwise apply a repetition of a restored transaction
+//! again.
 
 use std::time::Duration;
 

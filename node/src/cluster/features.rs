@@ -31,7 +31,8 @@ impl Cluster {
         self.common_features().is_some_and(|common| common.include(features))
     }
 
-    /// Whether users still share the names of transactions, or their own request ids. Each of these is in use for `ttl`.
+    /// Whether users still share the names of transactions, or their own request ids. A name or an id stays in use for
+    /// `ttl`.
     pub(crate) fn name_homes(&self, ttl: Duration) -> NameHomes {
         let since_shared = lock(&self.upgrade.shared_names_seen).elapsed();
         // A client without a login uses the shared homes, and may repeat its transaction after it has got credentials.

@@ -1,4 +1,5 @@
-//! The key for a POST that names none. It is derived from the request id, so a repeated request creates only one object.
+//! The key for a POST that names none. It is derived from the request id, so a repeated request creates only one
+//! object.
 
 use std::time::Instant;
 

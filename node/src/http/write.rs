@@ -360,7 +360,8 @@ impl<'a> HttpWrite<'a> {
             return Ok(());
         }
         self.preconditions.check_write(snapshot.validators(&snapshot.values()).as_ref())?;
-        // The coordinator confirms or refuses such a retry. A context from this read would make the coordinator apply it.
+        // The coordinator confirms or refuses such a retry. A context from this read would make the coordinator apply
+        // it.
         if api.node.coordinator.only_confirms_removal(request, put).map_err(|error| api.error(error))? {
             return Ok(());
         }

@@ -99,8 +99,8 @@ impl LocalStore {
 /// None unless this node has built the index. A write can replace an entry with a marker, or a marker with an entry. So the
 /// markers are read both before and after the entries.
 ///
-/// Until an upgraded node has its markers, it marks all left-out values. If they are too many, the index counts as not built,
-/// so that the other replicas answer.
+/// Until an upgraded node has its markers, it marks all left-out values. If there are too many of them, the index
+/// counts as not built, so that the other replicas answer.
 pub(super) fn read_entries(store: &Store, read: &ReadIndex) -> Result<Option<OwnEntries>, StoreError> {
     let lacks_markers = store.lacks_markers(read.index);
     let markers = || {

@@ -434,8 +434,8 @@ impl ControlService for Control {
     async fn mark_copied(self, bucket: BucketName) -> Result<bool, ControlError> {
         let now = self.node.cluster.expiry_time().now;
         let is_linked = self.node.regions.mark_restored(bucket.clone(), Some(now)).await?;
-        // Any member may get the repetition of a write, or of an import of counters. Gossip brings the mark to the members
-        // that do not answer.
+        // Any member may get the repetition of a write, or of an import of counters. Gossip brings the mark to the
+        // members that do not answer.
         self.node.bucket_config.sync_members(&bucket).await?;
         Ok(is_linked)
     }

@@ -31,7 +31,8 @@ use crate::support::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
 
 /// A member with a later epoch refuses the call. One layout change has three epochs, so allow three retries.
 const CALLS_PER_MEMBER: usize = 4;
-/// How long a majority waits for a member that seems down. Gossip may not know yet that the member has started.
+/// How long an exchange of settings waits for a member that seems down. Gossip may not know yet that the member has
+/// started.
 const GRACE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 

@@ -81,7 +81,8 @@ impl Overwriting {
         ensured.await.map_err(|_elapsed| unavailable(TIMED_OUT))?
     }
 
-    /// Call this before a change to last-write-wins is staged. If the bucket has that mode already, it accepts the mode.
+    /// Call this before a change to last-write-wins is staged. If the bucket already has that mode from its namesake,
+    /// this call lets the bucket take values.
     ///
     /// # Errors
     /// The errors of [`Overwriting::protect_namesakes`].
@@ -102,11 +103,13 @@ impl Overwriting {
         }
     }
 
-    /// Call this before the vote on a change to last-write-wins. The members then know the mark before they use the mode. A
-    /// member of release 5 could not record that the namesake accepts the mode, so there is no mark until all are upgraded.
+    /// Call this before the vote on a change to last-write-wins. The members then know the mark before they use the
+    /// mode. A member of release 5 could not record that the namesake accepts the mode, so there is no mark until all
+    /// members are upgraded.
     ///
     /// # Errors
-    /// [`OverwriteError::Invalid`] if the namesake has keys. [`OverwriteError::Unavailable`] if its keys cannot be listed.
+    /// [`OverwriteError::Invalid`] if the namesake has keys. [`OverwriteError::Unavailable`] if its keys cannot be
+    /// listed.
     pub async fn protect_namesakes(&self, bucket: &BucketName) -> Result<(), OverwriteError> {
         let is_due = || self.ring().map(|ring| !overwrites(ring.newest(), bucket));
         if is_due()? {

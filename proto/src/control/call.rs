@@ -144,8 +144,8 @@ calls! {
     /// Makes a bucket last-write-wins, sets its TTL if one is given, and returns whether anything has changed. Safe to repeat.
     /// The handler checks the permissions for what changes, and writes the audit records.
     50 => fn ensure_overwriting(bucket: BucketName, ttl: Option<Duration>) -> Result<bool, OverwriteError> { needs: Login }
-    /// Call this before staging last-write-wins for a plain bucket. Refuses if the ordered bucket of that name has keys.
-    /// Otherwise the ordered bucket takes no values with that mode, until it is made overwriting too.
+    /// Call this before staging last-write-wins for a plain bucket. Refuses if the ordered bucket of that name has
+    /// keys. Otherwise the ordered bucket refuses values in that mode, until it is made overwriting too.
     120 => fn prepare_overwriting(bucket: BucketName) -> Result<(), ControlError> { needs: Operate }
     /// The secondary indexes of all buckets that the caller may see. The node first catches up with its peers.
     88 => fn index_definitions() -> Result<Vec<(BucketName, Definition)>, ControlError> { needs: Login }

@@ -19,7 +19,8 @@ use crate::login::Denied;
 
 /// How long [`sync_bucket`](super::call::sync_bucket) waits for a member. A slower member learns of the change by gossip.
 pub const SYNC_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long a node works on [`change_settings`](super::call::change_settings). It asks a majority before and after the change.
+/// How long a node works on [`change_settings`](super::call::change_settings). It asks a majority before and after the
+/// change.
 pub const SETTINGS_TIMEOUT: Duration = SYNC_TIMEOUT.saturating_mul(2);
 /// How long a node works on [`ensure_overwriting`](super::call::ensure_overwriting).
 pub const OVERWRITE_TIMEOUT: Duration = Duration::from_secs(20);

@@ -14,7 +14,8 @@ pub const INDEX_BUILDS: &str = "index_builds";
 /// The name in [`NodeStatus::counters`] for the number of entries in the node's copy of the catalog of tables. It is absent
 /// if there are none.
 pub const TABLE_ENTRIES: &str = "table_entries";
-/// The name in [`NodeStatus::counters`] for the free bytes below which the node refuses new values. It is absent before 0.2.
+/// The name in [`NodeStatus::counters`] for the free bytes below which the node refuses new values. It is absent before
+/// 0.2.
 pub const DISK_RESERVE: &str = "disk_reserve_bytes";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

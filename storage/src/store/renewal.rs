@@ -1,9 +1,9 @@
 //! Finds the work that renews the index entries which another release has stored. These calls block on the disk.
 //!
 //! Releases can find different terms in one value ([`TERMS_VERSION`]). Each start notes that its run keeps the current
-//! version. An older release notes nothing, so the entries are renewed after a downgrade too. The indexes keep answering
-//! queries meanwhile, because most of their entries do not change. Only the values that the other release has left out could
-//! be missed, so they are renewed first.
+//! version. An older release notes nothing, so the entries are renewed after a downgrade too. The indexes keep
+//! answering queries meanwhile, because most of their entries do not change. Only the values that the other release has
+//! left out could be missed, so they are renewed first.
 
 use std::collections::BTreeSet;
 
@@ -62,7 +62,8 @@ pub(super) fn read_outdated(engine: &dyn Engine, run: u64) -> Result<BTreeSet<In
 }
 
 impl Store {
-    /// Whether any left-out value of the index may lack its marker or its entries, because another release has stored it.
+    /// Whether any left-out value of the index may lack its marker or its entries, because another release has stored
+    /// it.
     pub fn lacks_markers(&self, index: IndexId) -> bool {
         lock(&self.shared.unmarked_indexes).contains(&index)
     }

@@ -264,7 +264,7 @@ async fn a_new_user_with_the_name_of_a_removed_one_inherits_neither_its_connecti
     let add = AccessCommand::add_user("alice".parse().unwrap(), roles, Some(Secret::new(PASSWORD)), true);
     cluster.control(1).await.unwrap().ask_access(call::change_access(add), WITHIN).await.unwrap();
     refusal_of(&cluster, &token).await;
-    // The old token and password logins have ended. Whoever reuses a name accepts its old certificates.
+    // The old token and password logins have ended. Reusing a name makes its old certificates valid again.
     for connection in &open[..2] {
         assert_eq!(reads(connection).await, Err(DeniedKind::Unauthenticated));
     }

@@ -526,8 +526,8 @@ async fn redated_catalog(target: &Target, cluster: &Lineage, clock: &ClusterCloc
 
 /// Returns the buckets for which the node has refused.
 ///
-/// This needs no majority, so that a backup can begin during an outage. If the setting is lost, the cursors expire, and the
-/// next point scans the bucket again.
+/// This needs no majority, so that a backup can begin during an outage. If the setting is lost, the cursors expire, and
+/// the next point scans the bucket again.
 async fn turn_feeds_on(control: &ControlClient, buckets: &Buckets) -> Result<BTreeMap<BucketName, Setback>, Error> {
     let mut refused = BTreeMap::new();
     for bucket in buckets.names.iter().filter(|bucket| !buckets.settings.has_feed(bucket)) {

@@ -1,5 +1,6 @@
-//! Saves the [names of transactions](starling_core::transaction::SavedName). The first cut of a generation scans them, and
-//! each later cut reads their feed. A whole point has the name of each transaction before its cut, and may have later names.
+//! Saves the [names of transactions](starling_core::transaction::SavedName). The first cut of a generation scans them,
+//! and each later cut reads their feed. A whole point has the name of each transaction before its cut, and may have
+//! later names.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +24,7 @@ use crate::manifest::NamesPart;
 use crate::uploads::Uploads;
 use crate::{BackupError, CALL_TIMEOUT};
 
-/// A feed that has not reached the cut in this time is given up for a scan.
+/// If the feed has not reached the cut in this time, the names are scanned instead.
 const MAX_DRAIN: Duration = Duration::from_secs(60);
 /// The pause after a page without names.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -104,7 +105,7 @@ impl Names<'_> {
             let request = FeedsRequest { feeds: vec![feed], until: Some(ends.clone()), options: NoOptions {} };
             let pages = Box::pin(backup.client.feeds(route, request)).await.unwrap_or_default();
             let Some(page) = pages.into_iter().flatten().next() else { break };
-            // Without a lag, the logs have only had changes of other buckets.
+            // An empty page without lag means that the logs only had changes of other buckets.
             let is_waiting = page.changes.is_empty() && !page.lag.is_zero();
             self.add(page.changes.into_iter().map(|entry| Record::new(entry.key, &entry.siblings)).collect()).await?;
             if page.is_drained {
@@ -122,7 +123,7 @@ impl Names<'_> {
         Ok(None)
     }
 
-    /// Returns the cursor from which the feed has all that the scan has missed.
+    /// Returns the cursor at which the feed continues, with every change that the scan has missed.
     async fn scan(&mut self) -> Result<Result<String, Setback>, BackupError> {
         let mut watch = self.reading.backup.watch(&Transaction::names_bucket()).with_scan().limit(MAX_FEED_KEYS);
         let mut patience = self.reading.patience.fork();

@@ -65,8 +65,9 @@ impl Policy {
     }
 }
 
-/// Each run of a restore gives a revived value a later expiry time. So a live value that only expires earlier than its
-/// `revived` sibling comes from an earlier run. Gives such values the later time, so that they compare as the same.
+/// Each run of a restore gives a revived value a later expiry time. So a live value comes from an earlier run if it
+/// differs from its `revived` sibling only by an earlier expiry time. This function gives such values the later time,
+/// so that they compare as equal.
 pub(super) fn align_revived(live: &mut [Sibling], revived: &[Sibling]) {
     for live in live.iter_mut().filter(|live| live.expires.is_some()) {
         let is_later_copy = |saved: &&Sibling| has_same_contents(saved, live) && live.expires <= saved.expires;

@@ -33,7 +33,8 @@ pub(super) struct KeyWriter<'a> {
     pub policy: Policy,
     pub is_dry_run: bool,
     pub is_linked: bool,
-    /// A failed restore or import may have left a counter on one primary. A put adds to a counter that its read has missed.
+    /// A failed restore or import may have left a counter on one primary. If the read misses that counter, the put adds
+    /// to it.
     pub needs_all_primaries: bool,
     /// Values that have expired since this time get the TTL that they had left then.
     pub revives_from: Option<WallTime>,

@@ -1,5 +1,5 @@
-//! Prepares the cluster for repetitions of requests from before the restore. A repetition must neither report a write that
-//! the restore has undone, nor apply a transaction that the restore has brought.
+//! Prepares the cluster for repetitions of requests from before the restore. A repetition must neither report success
+//! for a write that the restore has undone, nor apply a restored transaction again.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +15,8 @@ use crate::retry::Outage;
 use crate::{BackupError, CALL_TIMEOUT};
 
 impl Restore {
-    /// Call this after the last write, because a client can write during the restore, and the restore can undo that write.
-    /// The nodes doubt the writes from before the last mark of their bucket.
+    /// Call this after the last write, because a client can write during the restore, and the restore can undo that
+    /// write. The nodes assume that any write from before the last mark of its bucket may have been undone.
     ///
     /// # Errors
     /// The cluster has failed.

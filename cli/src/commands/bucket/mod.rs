@@ -177,8 +177,8 @@ struct SettingsArgs {
     /// Whether the nodes log the bucket's changes for `starling watch`: on or off. Turning it off makes all cursors expire
     #[arg(long, value_name = "STATE", value_parser = parse_feed, conflicts_with_all = RULES)]
     feed: Option<Text>,
-    /// Change the settings even if the node reaches no majority of the members. The other members keep their settings until
-    /// they are back, and the change is lost if the members that have it lose their disks
+    /// Change the settings even if the node reaches no majority of the members. The other members keep their settings
+    /// until they are back, and the change is lost if the members that have it lose their disks
     #[arg(long, conflicts_with_all = RULES)]
     allow_minority: bool,
 }

@@ -260,7 +260,7 @@ pub async fn run_commit(args: CommitArgs, global: &Global, out: &Out) -> Result<
     })
 }
 
-/// Fails with `kind` if the plan would fill a disk. A full node refuses writes, and the change cannot end.
+/// Fails with `kind` if the plan would fill a disk. A full node refuses writes, so the change could not finish.
 pub fn check_disk_space(report: &PlanReport, kind: Kind) -> Result<(), Failure> {
     let Some(shortage) = report.impact.full_disks.first() else { return Ok(()) };
     Err(Failure::new(kind, format!("nothing was committed, because {shortage}")).hint(

@@ -256,7 +256,8 @@ pub async fn run(mut args: ImportArgs, global: &Global, out: &Out) -> Result<Exi
     let clock = if has_times { clock::read(global, out).await? } else { ClusterClock::local() };
     let writes_copies = format == RecordFormat::Export && bucket.properties().is_linked && !args.verify;
     let has_default_reads = args.r == Level::Default && args.pr == Level::Default;
-    // A failed import or restore may have left a counter on one primary. A put adds to a counter that its read has missed.
+    // A failed import or restore may have left a counter on one primary. If the read misses that counter, the put adds
+    // to it.
     if writes_copies
         && bucket.properties().has_counters()
         && has_default_reads

@@ -84,7 +84,8 @@ fn options_of(uri: &Uri) -> Result<SettingsOptions, HttpError> {
     Ok(SettingsOptions { allow_minority })
 }
 
-/// An update leaves out the properties that have their value already. So this comes first, and brings the current values.
+/// Call this before an update. It fetches the current settings, which the update needs because it skips the properties
+/// that already have the requested value.
 async fn check_majority(api: &Api, bucket: &BucketName, options: &SettingsOptions) -> Result<(), HttpError> {
     api.node.cluster.serving_ring().map_err(|not| api.error(not.into()))?;
     if options.allow_minority {

@@ -40,8 +40,8 @@ pub(super) struct WriteTerms {
     updates: Option<DataType>,
     /// Whether the reply needs the clock, because the write waits for other regions.
     returns_clock: bool,
-    /// Whether a repetition fails if a restore may have undone the write. Imports and restores repeat their own writes on
-    /// purpose, and read the key themselves.
+    /// Whether a repetition fails if a restore may have undone the write. Imports and restores repeat their own writes
+    /// on purpose, and read the key themselves.
     heeds_restores: bool,
     w: Level,
     pw: Level,

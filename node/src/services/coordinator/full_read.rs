@@ -24,8 +24,8 @@ use crate::services::coordinator::{Coordinator, Request, Task, invalid};
 use crate::support::admission::Admitted;
 use crate::support::telemetry::labels::LegCall;
 
-/// The limit of [rereads](GetMachine::needs_reread). One is enough for the attempts that one node holds. If the clocks of
-/// clients differ, every result of a hot key can ask for another.
+/// The limit of [rereads](GetMachine::needs_reread). One reread is enough for the attempts that one node holds. If the
+/// clocks of clients differ, every result of a hot key can ask for another reread.
 const MAX_REREADS: usize = 2;
 
 /// The result of one pass.

@@ -1,8 +1,9 @@
-//! Keeps apart the request ids that users choose. Two users who both write `order-17` to one key make two writes.
+//! Gives each user a separate namespace for request ids. If two users write to one key with the id `order-17`, both
+//! writes apply.
 //!
-//! The node that receives a write hashes the user into its id. Release 5 does not, and neither does a client without a login.
-//! So for a while, an earlier attempt may have left the id in its other form. The node then reads the key first, and takes the
-//! form that the key remembers.
+//! The node that receives a write hashes the user into its id. Release 5 does not, and neither does a client without a
+//! login. So for a while, an earlier attempt may have left the id in its other form. The node then reads the key first,
+//! and takes the form that the key remembers.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use crate::services::coordinator::{Coordinator, Request, without_read_results};
 /// The forms of a user's id.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct IdForms {
-    /// For a new write.
+    /// The form that a new write gets.
     pub usual: RequestId,
     /// The form that an earlier attempt may have had instead.
     pub other: Option<RequestId>,

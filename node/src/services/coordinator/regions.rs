@@ -42,8 +42,8 @@ impl Coordinator {
         Err(RequestError::other(BUCKET_FILLING, Effect::TryElsewhere, message))
     }
 
-    /// Checks a request from a client that prefers another region. A formerly linked bucket is served, because clients must
-    /// keep working after an operator has unlinked their lost region.
+    /// Checks a request from a client that prefers another region. A formerly linked bucket is served, because clients
+    /// must keep working after an operator has unlinked their lost region.
     ///
     /// # Errors
     /// The bucket has never been linked, so this region has none of the preferred region's keys.

@@ -1,4 +1,5 @@
-//! A restore keeps the request ids that a key remembers, but may undo their writes. A repetition then must not report success.
+//! A restore keeps the request ids that a key remembers, but may undo their writes. A repetition then must not report
+//! success.
 
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;

@@ -31,7 +31,8 @@ impl Coordinator {
     ) -> PutRequest {
         let Some(stall_ended) = stall_ended else { return put };
         if put.request_id.date().is_some_and(|date| date < stall_ended) && !fault::is_on(Fault::TrustDelayedAttempt) {
-            // A retry has to read a majority, which a write with a lower quorum must not need after every stall.
+            // A retry has to read a majority. A write with a lower quorum stays unmarked, or it would need a majority
+            // after every stall.
             let copies = request.ring.read().replicas_of(put.key.bucket());
             if self.write_quorum(request, &put).is_ok_and(|quorum| quorum.has_majority_of(copies)) {
                 mark_as_retry(&mut put);
@@ -40,8 +41,8 @@ impl Coordinator {
         put
     }
 
-    /// Refuses the retry of a plain write whose id is dated far ahead. Once the key had dropped its receipt, a late first
-    /// attempt would look like a new write (R38).
+    /// Refuses the retry of a plain write whose id is dated far ahead. Once the key had dropped its receipt, a late
+    /// first attempt would look like a new write (R38).
     pub(super) fn check_date_of_retry(&self, put: &PutRequest, now: WallTime) -> Result<(), RequestError> {
         let is_judged = self.remembered_since(put, now).is_some() && put.key.bucket().properties().has_siblings();
         if !is_judged || put.request_id.date() <= Some(now.after(MAX_DATE_AHEAD)) {
@@ -83,7 +84,8 @@ impl Coordinator {
     }
 
     /// Whether this removal or delete of a typed key may only confirm an earlier attempt (R20). Without a context, each
-    /// attempt reads its own. So if this retry were acknowledged, a delayed first attempt could remove later additions.
+    /// attempt reads a context of its own. So if this retry were acknowledged, a delayed first attempt could remove
+    /// later additions.
     pub(crate) fn only_confirms_removal(&self, request: &Request, put: &PutRequest) -> Result<bool, RequestError> {
         let reads_context = put.key.bucket().properties().has_entries() && put.context.is_none();
         // An explicit confirmation has an error of its own.
@@ -104,8 +106,8 @@ impl Coordinator {
     }
 }
 
-/// Conditional writes and updates of typed keys stay unmarked, because they are not retried while their first primary is
-/// silent. Strict keys have their own memory of requests.
+/// Conditional writes and updates of typed keys stay unmarked, because they are not retried while their first primary
+/// is silent. Strict keys have their own memory of requests.
 pub(super) fn mark_as_retry(put: &mut PutRequest) {
     let bucket = put.key.bucket().properties();
     if put.condition.is_none() && !bucket.has_entries() && !bucket.uses_paxos() {

@@ -67,8 +67,9 @@ pub(super) fn check_extension(put: &PutRequest) -> Result<(), RequestError> {
 impl Coordinator {
     /// Catches up before an update, if this node's copy may lack the key's expiry time, or has expired entries to drop (R37).
     ///
-    /// An update that needs a majority treats a key as new only after a majority has answered. Any other update goes on even
-    /// if too few replicas answer, and then keeps the expired entries. A put of a whole value reads only to drop such entries.
+    /// An update that needs a majority treats a key as new only after a majority has answered. Any other update goes on
+    /// even if too few replicas answer, and then keeps the expired entries. A put of a whole value reads only to drop
+    /// such entries.
     pub(super) async fn prepare_own_copy(
         self: &Arc<Self>,
         request: &Request,

@@ -1,6 +1,6 @@
-//! Renews the index entries that another release has stored. First it indexes the left-out values again, because queries need
-//! their markers. Then it adds the entries of each record as a build does, and removes the entries that no record has. The
-//! progress is not stored, so a restart begins again.
+//! Renews the index entries that another release has stored. First it indexes the left-out values again, because
+//! queries need their markers. Then it adds the entries of each record as a build does, and removes the entries that no
+//! record has. The progress is not stored, so a restart begins again.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -42,7 +42,7 @@ impl Indexes {
         tracing::info!(indexes = outdated.len(), "renewed the index entries of another release");
     }
 
-    /// Queries may be waiting for this, so it ignores the rate of transfers. The indexes take turns.
+    /// Queries may be waiting for this, so it ignores the rate limit of transfers. The indexes take turns.
     async fn add_markers(&self, outdated: &[(BucketName, Definition)]) {
         let store = &self.cluster.store;
         let mut turns: VecDeque<(usize, Option<Bytes>)> = (0..outdated.len()).map(|number| (number, None)).collect();

@@ -1,7 +1,7 @@
 //! Trims this node's log of [dropped receipts](DroppedReceipt).
 //!
-//! An absent member may hold the first attempt of a retried write, however old that write is. So the log is trimmed only
-//! after all members have been up for long enough to repair each other (R38).
+//! An absent member may hold the first attempt of a retried write, however old that write is. So the log is trimmed
+//! only after all members have been up for long enough to repair each other (R38).
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::TombstoneGc;
 /// How long all members must have been up. Handoff and anti-entropy need far less.
 const REPAIR_TIME: Duration = Duration::from_hours(6);
 
-/// Since when all members have been up. Times count from the start of this node.
+/// The time since which all members have been up. Times count from the start of this node.
 #[derive(Debug, Default)]
 pub(super) struct Attendance {
     complete_since: Option<Duration>,

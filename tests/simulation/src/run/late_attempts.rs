@@ -1,7 +1,8 @@
 //! A late step of some runs: a first attempt turns up after its key has dropped the receipt of its retry (R38).
 //!
 //! The clients rarely retry so many writes of one key. So the operator cuts off one primary, retries a write at another
-//! primary, and replaces that write with one retry after another. Only the logs of dropped receipts then remember the write.
+//! primary, and replaces that write with one retry after another. Only the logs of dropped receipts then remember the
+//! write.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ use crate::{names, workload};
 const CHANCE: f64 = 0.25;
 const LATER_RETRIES: usize = MAX_RECEIPTS + RING_SIZE;
 const REPLACED: &str = "replaced";
-/// Within this time after the cut, the primary may or may not have caught up.
+/// Within this time after the cut has ended, the primary may or may not have caught up.
 const LONGEST_DELAY: Duration = Duration::from_secs(3);
 
 impl Simulation {
@@ -55,8 +56,8 @@ impl Simulation {
         self.wait_until_none(|run| run.stored_attempt().or_else(|| run.divergence()))
     }
 
-    /// A lost disk takes its log along, and a wrong clock changes which siblings are looked up. Runs with strict keys or an
-    /// operator have last steps of their own.
+    /// A lost disk loses its log of receipts, and a wrong clock changes which siblings are looked up. Runs with strict
+    /// keys or an operator have last steps of their own.
     fn suits_late_attempt(&self) -> bool {
         let scenario = &self.scenario;
         scenario.strict.is_none()

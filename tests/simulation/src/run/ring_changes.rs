@@ -111,8 +111,8 @@ impl Simulation {
         None
     }
 
-    /// Whether all copies of a change that this node has acknowledged may be gone. A majority has a second copy, unless
-    /// another node has lost data too, or the members have changed.
+    /// Whether all copies of a change that this node has acknowledged may be gone. The change was stored on a majority,
+    /// so a second copy exists, unless another node has lost data too, or the members have changed.
     fn may_have_lost_setting(&self, node: HostId) -> bool {
         let has_other_loss = (0..self.servers.len()).any(|index| index != node.0 && self.has_lost_data(index));
         let has_second_copy =
@@ -213,7 +213,8 @@ async fn change_setting(
     Ok(registers)
 }
 
-/// A change through any other node allows a minority and relies on gossip, so that both sides of a partition get changes.
+/// A change through any other node allows a minority and relies on gossip, so that both sides of a partition get
+/// changes.
 fn asks_majority(node: HostId) -> bool {
     node.0.is_multiple_of(2)
 }

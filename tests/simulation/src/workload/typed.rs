@@ -145,7 +145,8 @@ impl TypedClient {
         let invoked = self.now();
         let result = request.write(change, context).await;
         let failure = result.as_ref().err().map(|error| match failure_of(error) {
-            // The key need not have forgotten anything. The retry has found no earlier attempt, as for an increment (R20).
+            // The key need not have forgotten anything. The retry has found no earlier attempt, as for an increment
+            // (R20).
             Failure::Forgotten if change.is_only_confirmed(has_context) => Failure::Unknown,
             other => other,
         });

@@ -177,7 +177,7 @@ impl Apply<'_> {
         // Clear the spinner, which would overwrite the plan.
         self.progress = Progress::new(self.out);
         let report = changes::report(session, &plan).await;
-        // `Kind::Failed` ends the command at once, while a refusal would be repeated.
+        // `Kind::Failed` ends the command at once, while a refusal would be retried.
         if !self.args.allow_full_disk
             && let Err(full) = changes::check_disk_space(&report, Kind::Failed)
         {

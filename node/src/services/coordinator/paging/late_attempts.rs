@@ -18,8 +18,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 
 impl Coordinator {
     /// Removes late attempts from `differing`, the merged objects whose replicas have disagreed. A key with a possibly
-    /// late sibling is read with repair from all available primaries, and the result is merged into its object. If that read
-    /// fails, the object keeps the sibling, which may be an acknowledged write.
+    /// late sibling is read with repair from all available primaries, and the result is merged into its object. If that
+    /// read fails, the object keeps the sibling, which may be an acknowledged write.
     pub(in crate::services::coordinator) async fn drop_late_attempts(
         self: &Arc<Self>,
         request: &Request,
@@ -31,8 +31,8 @@ impl Coordinator {
         self.read_with_repair(request, bucket, differing).await;
     }
 
-    /// Reads each key with repair from all available primaries, and merges the result into its object. An object stays as it
-    /// is if its read fails, or has not ended within [`PATIENCE`].
+    /// Reads each key with repair from all available primaries, and merges the result into its object. An object stays
+    /// as it is if its read fails, or has not ended within [`PATIENCE`].
     pub(in crate::services::coordinator) async fn read_with_repair(
         self: &Arc<Self>,
         request: &Request,

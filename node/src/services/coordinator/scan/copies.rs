@@ -1,5 +1,6 @@
 //! Finds the records of a step that too few replicas hold. The feed's scan repairs these records before it shows them.
-//! Otherwise a consumer would keep a write that the cluster has lost with a single disk, because that loss has no event.
+//! Otherwise a consumer would keep a write that the cluster has lost with a single disk, because the feed has no event
+//! for that loss.
 
 use std::collections::BTreeMap;
 

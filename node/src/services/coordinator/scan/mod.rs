@@ -13,7 +13,8 @@
 //! A strict bucket is read with the primaries' votes instead (`votes.rs`). If it is sparse, or a member runs release 4, the
 //! steps above find its keys, and each key is then read like a get.
 //!
-//! A scan stores nothing itself, and so it needs no GC fence. The feed's scan repairs some keys with gets (`copies.rs`).
+//! A scan stores nothing itself, and so it needs no GC fence. The feed's scan repairs some keys with gets
+//! (`copies.rs`).
 
 mod copies;
 mod equal_trees;
@@ -56,7 +57,7 @@ struct ScanRead<'a> {
     reader: Reader,
 }
 
-/// Who gets the page.
+/// The reader that a page of a scan is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reader {
     Client,
