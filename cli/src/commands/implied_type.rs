@@ -148,7 +148,7 @@ impl Mistake {
              name and has keys"
         );
         Failure::failed(message).hint(format!(
-            "pass {} to use the existing keys, or `--type {implied}` to use the empty bucket",
+            "use {} for the existing keys, or `--type {implied}` for the empty bucket",
             flags.join(" or ")
         ))
     }
