@@ -34,6 +34,7 @@ const KINDS_OF_STATUSES = new Map([
  * @property {Buffer} body
  * @property {string | undefined} encoding The stored encoding, if the body still has it.
  * @typedef {object} Traits
+ * @property {boolean} [isUpdate] The request updates a counter, a set or a map. Another node can only confirm it.
  * @property {boolean} [hasIncrement]
  * @property {boolean} [hasJsonVerdict] The body of a verdict is JSON, and not text.
  * @property {boolean} [isProbe] The request fails instead of backing off for a retry.
@@ -60,13 +61,13 @@ export class FailedAttempt extends Error {
  * @param {import("./watchdog.js").Watchdog} watchdog
  * @returns {Promise<{ result: T } | { failure: Failure }>}
  */
-export async function attempt(transport, url, { interpret, hasIncrement, feature, ...request }, watchdog) {
+export async function attempt(transport, url, { interpret, isUpdate, feature, ...request }, watchdog) {
   const { method, headers, hasJsonVerdict } = request;
   const check = checkOf(url, headers);
   let isUnsent = true;
   const noteConnected = () => {
     isUnsent = false;
-    if (hasIncrement) watchdog.allowSlowAnswer();
+    if (isUpdate) watchdog.allowSlowAnswer();
     request.noteConnected();
   };
   let answer;

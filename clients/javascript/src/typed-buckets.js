@@ -113,6 +113,7 @@ class TypedBucket {
       ...this.#request("POST", key, { returnbody: "true", ...expiry, r, ...quorums, regions }),
       headers: { ...writeHeaders({ idempotencyKey }), "content-type": "application/json" },
       body: bytesOf(stringifyExactly(context ? { ...body, context } : body)),
+      isUpdate: true,
       hasIncrement,
     };
     const interpret = (/** @type {Verified} */ response) => updatedOf(this.#format, response);

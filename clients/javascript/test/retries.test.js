@@ -169,6 +169,16 @@ test("an increment waits for a slow node, and is only confirmed after a kept con
   assert.deepEqual(confirms, [false, false, true]);
 });
 
+test("an addition to a set waits for a slow node", async (t) => {
+  let requests = 0;
+  const { url } = await serve(t, (_, response) => {
+    requests += 1;
+    setTimeout(() => response.writeHead(204).end(), 200);
+  });
+  await new Client(threeNodes(url), { timeout: 60_000, patience: 20 }).sets("b").add("k", "figs");
+  assert.equal(requests, 1);
+});
+
 test("an increment has not counted if the TLS handshake never ends", async (t) => {
   const server = createServer((socket) => socket.on("error", () => {}).resume()).listen(0, "127.0.0.1");
   t.after(() => server.close());

@@ -210,6 +210,11 @@ def test_a_slow_node_gets_half_of_the_timeout_for_an_increment(nodes):
     assert nodes.times == [0, 2.5] and nodes.requests[0].extensions["timeout"]["connect"] == 1
 
 
+def test_a_slow_node_gets_half_of_the_timeout_for_an_addition_to_a_set(nodes):
+    nodes.client("silent", 204).sets("b").add("k", "figs")
+    assert nodes.times == [0, 2.5]
+
+
 def test_a_range_delete_gives_its_node_time_to_wait_for_silent_members(nodes):
     with pytest.raises(Unavailable):
         nodes.client("silent", "silent").ordered("b").range("g").delete()

@@ -14,8 +14,9 @@
   other node is tried once.
 - An answer that a proxy has changed ends the request. That proxy may also drop the idempotency key of a repetition.
 - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
-- After such an attempt, an increment is only sent with `confirm=true`, which never applies it. A confirmation can fail,
-  so the node that has received the increment gets half of the remaining time to answer.
+- After such an attempt, an increment is only sent with `confirm=true`, which never applies it. The nodes also only
+  confirm most other updates. A confirmation can fail, so the node that has received an update gets half of the
+  remaining time to answer.
 - A write that waits for other regions also gets half of the remaining time, and its node is told to answer by then.
 - A strict key recognises the retry of a dated id, so its verdict is definite even after an unanswered attempt.
 - A long poll waits only at the node that answered the previous poll, and the wait counts against neither the patience
@@ -182,6 +183,8 @@ class Request:
     on_failure: Callable[[str, Failure], None] | None = None
     """Is told the node and the failure of each attempt. It may change the body for the next attempt."""
     poll: LongPoll | None = None
+    is_update: bool = False
+    """The request updates a counter, a set or a map."""
     has_increment: bool = False
     feature: str | None = None
     """What a node lacks if it does not know the path."""
@@ -458,7 +461,7 @@ def _answer_patience(request: Request, patience: float, left: float) -> float:
     """
     if request.poll or "complete" in request.query:
         return max(patience, left * 2 / 3)
-    if request.has_increment:
+    if request.is_update:
         patience = max(patience, left / 2)
     return max(patience, min(patience + len(request.body or b"") // UPLOAD_RATE, left * 2 / 3))
 

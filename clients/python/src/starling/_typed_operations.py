@@ -188,6 +188,7 @@ def _send(
 ) -> Steps[Updated[V]]:
     request = _request(operations, "POST", key, {"returnbody": "true", **query})
     request.headers = write_headers(context=None, if_unchanged=False, idempotency_key=idempotency_key) | JSON_CONTENT
+    request.is_update = True
     request.has_increment = has_increment
     try:
         request.body = json.dumps(update, ensure_ascii=False).encode()
