@@ -135,8 +135,8 @@ const KNOWN_SEEDS: [(Fault, u64); 69] = [
     (Fault::IgnoreVerdicts, 3),
     (Fault::JudgeRetryOnOwnCopy, 4),
     (Fault::TrustDelayedAttempt, 16),
-    (Fault::ForgetDroppedReceipts, 37),
-    (Fault::RepeatAddition, 11),
+    (Fault::ForgetDroppedReceipts, 16),
+    (Fault::RepeatAddition, 101),
 ];
 
 /// The distance between the first seeds of two searches.
