@@ -264,6 +264,36 @@ async fn one_of_two_members_can_be_removed_by_force() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_forced_removal_that_would_fill_a_disk_is_done_only_on_request() {
+    let mut cluster = Cluster::start(4).await;
+    let carts = cluster.patient_client().await.bucket("carts").unwrap();
+    for n in 0..20 {
+        carts.put(key(n), "apples").w(level("all")).await.unwrap();
+    }
+    let id = cluster_id(&cluster, 1).await.to_string();
+    cluster.kill_all();
+    cluster.set_flags(&["--disk-reserve", "1000TiB"]);
+    cluster.launch(1);
+    let starling = Starling::of_node(&cluster, 1);
+    let lost = ["n2", "n3", "n4"];
+    let shown = eventually("the plan has the disk space of n1", || async {
+        let shown = starling.run(&force_remove_args(&lost, &[]));
+        if shown.text().contains("n1 would receive") { Ok(shown) } else { Err(shown.text()) }
+    })
+    .await;
+    assert!(shown.stderr.contains("--allow-full-disk"), "{}", shown.stderr);
+
+    let refusal = starling.error(1, &force_remove_args(&lost, &["--cluster", &id]));
+    assert!(text(&refusal["message"]).contains("has room for only"), "{refusal}");
+    assert!(text(&refusal["hint"]).contains("--allow-full-disk"), "{refusal}");
+    assert_eq!(cluster_id(&cluster, 1).await.to_string(), id);
+
+    let done = starling.json(0, &force_remove_args(&lost, &["--cluster", &id, "--allow-full-disk"]));
+    let again = starling.json(0, &force_remove_args(&lost, &["--cluster", &id]));
+    assert_eq!(again["cluster"], done["cluster"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_forced_removal_is_refused_while_a_majority_is_alive() {
     let mut cluster = Cluster::start(3).await;
     let starling = Starling::of(&cluster);

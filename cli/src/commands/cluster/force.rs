@@ -9,7 +9,7 @@ use starling_admin::units::millis;
 use starling_client::ring_change::{COMMIT_TIMEOUT, STAGE_TIMEOUT};
 use starling_core::ids::{ClusterId, InvalidId};
 use starling_core::name::NodeName;
-use starling_proto::control::ForceRemove;
+use starling_proto::control::{ForceRemove, Plan};
 
 use crate::args::Global;
 use crate::commands::cluster::wait::{WaitArgs, wait_settled};
@@ -40,6 +40,9 @@ pub struct ForceArgs {
     /// The cluster's id, as `status` shows it; skips the confirmation
     #[arg(long, value_name = "CLUSTER")]
     cluster: Option<ClusterId>,
+    /// Remove the members even if a remaining node seems to lack the disk space for the data that it receives
+    #[arg(long)]
+    allow_full_disk: bool,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -49,21 +52,17 @@ pub async fn run(args: ForceArgs, global: &Global, out: &Out) -> Result<(), Fail
     let failure = |error| session.failure(error, Intent::Write(None));
     let dead: BTreeSet<NodeName> = args.nodes.into_iter().collect();
     let cluster = match args.cluster {
-        Some(cluster) => cluster,
-        None => {
-            let plan = session.control.force_plan(dead.clone(), STAGE_TIMEOUT).await;
-            let plan = plan.map_err(|error| {
-                failure(error).hint_for(Kind::Refused, "nothing was done; `starling cluster status` shows the members")
-            })?;
-            // During an unfinished forced removal, the layout for reads still has the old cluster id.
-            let status = session.control.status(STATUS_LIMIT).await.map_err(failure)?;
-            let cluster = status.cluster.unwrap_or(plan.before.cluster());
-            let impact = Impact::of(&plan, &ask_moves(&session.peers).await);
-            out.print(&ForcePlanReport::new(cluster, plan, impact))?;
-            let names: Vec<&str> = dead.iter().map(NodeName::as_str).collect();
-            confirm(cluster, &format!("starling cluster force-remove {}", names.join(" ")), out)?;
+        Some(cluster) => {
+            // With another id, the node refuses the removal, or repeats the result of an earlier removal.
+            if !args.allow_full_disk
+                && session.control.status(STATUS_LIMIT).await.map_err(failure)?.cluster == Some(cluster)
+            {
+                let (_, impact) = plan(&session, &dead).await?;
+                check_disk_space(&impact.full_disks)?;
+            }
             cluster
         }
+        None => show_and_confirm(&session, &dead, args.allow_full_disk, out).await?,
     };
     let began = Instant::now();
     let forced = session.control.force(ForceRemove { dead: dead.clone(), cluster }, COMMIT_TIMEOUT).await;
@@ -95,6 +94,49 @@ pub fn confirm(cluster: ClusterId, command: &str, out: &Out) -> Result<(), Failu
     let typed = out.ask(&format!("\nThis cannot be undone. Type the cluster's id, {cluster}, to continue:"))?;
     let typed: Result<ClusterId, InvalidId> = typed.parse();
     if typed.is_ok_and(|typed| typed == cluster) { Ok(()) } else { Err(Failure::failed("nothing was done")) }
+}
+
+/// Shows the plan, and returns the id of the cluster once the user has confirmed it.
+async fn show_and_confirm(
+    session: &AdminSession,
+    dead: &BTreeSet<NodeName>,
+    allow_full_disk: bool,
+    out: &Out,
+) -> Result<ClusterId, Failure> {
+    let (plan, impact) = plan(session, dead).await?;
+    // During an unfinished forced removal, the layout for reads still has the old cluster id.
+    let status = session.control.status(STATUS_LIMIT).await;
+    let status = status.map_err(|error| session.failure(error, Intent::Write(None)))?;
+    let cluster = status.cluster.unwrap_or(plan.before.cluster());
+    let full_disks = impact.full_disks.clone();
+    out.print(&ForcePlanReport::new(cluster, plan, impact))?;
+    let mut arguments: Vec<&str> = dead.iter().map(NodeName::as_str).collect();
+    if allow_full_disk {
+        arguments.push("--allow-full-disk");
+    } else {
+        check_disk_space(&full_disks)?;
+    }
+    confirm(cluster, &format!("starling cluster force-remove {}", arguments.join(" ")), out)?;
+    Ok(cluster)
+}
+
+async fn plan(session: &AdminSession, dead: &BTreeSet<NodeName>) -> Result<(Plan, Impact), Failure> {
+    let plan = session.control.force_plan(dead.clone(), STAGE_TIMEOUT).await.map_err(|error| {
+        let failure = session.failure(error, Intent::Write(None));
+        failure.hint_for(Kind::Refused, "nothing was done; `starling cluster status` shows the members")
+    })?;
+    let impact = Impact::of(&plan, &ask_moves(&session.peers).await);
+    Ok((plan, impact))
+}
+
+/// A full node refuses writes, so the change could not finish. Unlike for a commit, more nodes are no remedy: no node
+/// can join without a majority, or before the change has finished.
+fn check_disk_space(full_disks: &[String]) -> Result<(), Failure> {
+    let Some(shortage) = full_disks.first() else { return Ok(()) };
+    Err(Failure::new(Kind::Refused, format!("nothing was done, because {shortage}")).hint(
+        "make room on that node. The estimate includes data that is not compacted yet; if it is too high, or the removal \
+         cannot wait, pass --allow-full-disk",
+    ))
 }
 
 fn not_finished(failure: Failure) -> Failure {
