@@ -110,11 +110,19 @@ impl Authority {
     /// A trusted certificate that has signed another CA, in this file or in `chain`. Such a parent widens the trust,
     /// because everything else that it signs is accepted too.
     pub fn parent_of<'a>(&'a self, chain: &[Certificate]) -> Option<&'a Certificate> {
+        let authorities = chain.iter().chain(&self.certificates).filter(|child| child.is_authority());
+        let authorities: Vec<(Vec<u8>, &Certificate)> = authorities.map(|child| (child.issuer(), child)).collect();
+        // Names are compared first, because a bundle can have hundreds of CAs, and a client checks at each dial.
         let is_parent = |parent: &&Certificate| {
-            let mut authorities = chain.iter().chain(&self.certificates).filter(|child| child.is_authority());
-            authorities.any(|child| child.public_key() != parent.public_key() && child.is_signed_by(parent))
+            let name = parent.subject();
+            let mut children = authorities.iter().filter(|(issuer, _)| *issuer == name);
+            children.any(|(_, child)| child.public_key() != parent.public_key() && child.is_signed_by(parent))
         };
         self.certificates.iter().find(is_parent)
+    }
+
+    pub fn ders(&self) -> Vec<&CertificateDer<'static>> {
+        self.certificates.iter().map(|certificate| &certificate.der).collect()
     }
 
     pub fn subjects(&self) -> Vec<DistinguishedName> {

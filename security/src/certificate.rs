@@ -112,6 +112,10 @@ impl Certificate {
         self.x509().subject().as_raw().to_vec()
     }
 
+    pub fn issuer(&self) -> Vec<u8> {
+        self.x509().issuer().as_raw().to_vec()
+    }
+
     pub fn public_key(&self) -> Vec<u8> {
         self.x509().public_key().subject_public_key.data.to_vec()
     }

@@ -19,6 +19,7 @@ use starling_proto::network::{BoxedStream, Network, Tcp};
 use crate::authority::Authority;
 use crate::configs::{self, Identity};
 use crate::dialer::{Dialer, EXTRA_TIME};
+use crate::open_connections::OpenConnections;
 use crate::pem::PemFile;
 use crate::validity::Validity;
 use crate::verifiers::Trust;
@@ -36,9 +37,14 @@ pub struct ClientFiles {
 /// Connects over TCP with TLS, and logs in. It never sends a login in plain text.
 ///
 /// Before each new connection, the files are read again and the [`LoginSource`] is asked again. If that fails, the
-/// previous certificates or credentials stay in use.
+/// previous certificates or credentials stay in use. If a CA has left the file, the connections to nodes with its
+/// certificates end.
 #[derive(Clone)]
-pub struct ClientTls(Arc<Shared>);
+pub struct ClientTls {
+    shared: Arc<Shared>,
+    connections: Arc<OpenConnections>,
+    allows_root_ca: bool,
+}
 
 struct Shared {
     inner: Arc<dyn Network>,
@@ -52,6 +58,7 @@ struct Shared {
 
 struct Loaded {
     contents: Contents,
+    trust: Arc<Trust>,
     config: Arc<ClientConfig>,
     /// The validity periods of the certificate and its intermediates.
     validities: Vec<Validity>,
@@ -59,7 +66,7 @@ struct Loaded {
 
 /// The certificate and the login that one connection presents to a node.
 struct Credentials {
-    config: Arc<ClientConfig>,
+    loaded: Arc<Loaded>,
     login: Arc<Login>,
     /// Why the renewal failed, if it did. The other fields then hold the previous credentials.
     failure: Option<String>,
@@ -93,7 +100,9 @@ impl ClientTls {
     ) -> Result<ClientTls, SecurityError> {
         let loaded = ArcSwap::from_pointee(Contents::read(&files)?.load()?);
         let login = ArcSwap::from_pointee(source.first().clone());
-        Ok(ClientTls(Arc::new(Shared { inner, files, source, login, loaded, has_warned: AtomicBool::new(false) })))
+        let connections = Arc::new(OpenConnections::new(&loaded.load().trust));
+        let shared = Arc::new(Shared { inner, files, source, login, loaded, has_warned: AtomicBool::new(false) });
+        Ok(ClientTls { shared, connections, allows_root_ca: false })
     }
 
     /// Logs in with the user's certificate from a directory that `starling certs` has made.
@@ -113,9 +122,24 @@ impl ClientTls {
         ClientTls::new(files, Login::Certificate)
     }
 
+    /// Accepts a CA file with a root that has signed another CA. By default, such a file fails each connection before
+    /// the login is sent: host names are not verified, so any server under the root could pose as a node. Allow a root
+    /// only if it signs for this cluster alone.
+    #[must_use]
+    pub fn allow_root_ca(self, is_allowed: bool) -> ClientTls {
+        ClientTls { allows_root_ca: is_allowed, ..self }
+    }
+
+    /// Takes over the open connections of `previous`, and ends those to nodes whose CA is no longer trusted.
+    #[must_use]
+    pub fn replacing(self, previous: &ClientTls) -> ClientTls {
+        previous.connections.set_trust(&self.shared.loaded.load().trust);
+        ClientTls { connections: Arc::clone(&previous.connections), ..self }
+    }
+
     /// The initial login. [`ClientTls::renewed_login`] returns the current one.
     pub fn login(&self) -> &Login {
-        self.0.source.first()
+        self.shared.source.first()
     }
 
     /// The login that a new connection would send now.
@@ -125,12 +149,12 @@ impl ClientTls {
 
     /// The earliest expiry of the client's certificate and its intermediates. None without a certificate.
     pub fn expires(&self) -> Option<WallTime> {
-        self.0.loaded.load().validities.iter().map(|validity| validity.expires).min()
+        self.shared.loaded.load().validities.iter().map(|validity| validity.expires).min()
     }
 
     /// Whether the client's certificate or an intermediate is in the last quarter of its lifetime, and in its last 30 days.
     pub fn is_renewal_due(&self, now: WallTime) -> bool {
-        self.0.loaded.load().validities.iter().any(|validity| validity.is_renewal_due(now))
+        self.shared.loaded.load().validities.iter().any(|validity| validity.is_renewal_due(now))
     }
 
     /// Connects to a node's HTTP port, and offers the protocol `alpn`. Unless `alpn` is empty, the node presents its
@@ -141,7 +165,7 @@ impl ClientTls {
     /// The node cannot be reached, does not speak TLS, or has no certificate from the trusted CA.
     pub async fn https(&self, address: &str, alpn: &[u8]) -> Result<BoxedStream, HelloError> {
         let credentials = self.renew().await;
-        let mut dialer = credentials.dialer(&*self.0.inner, address);
+        let mut dialer = self.dialer(&credentials, address);
         let offered =
             if alpn.is_empty() { vec![] } else { vec![alpn.to_vec(), configs::NODE_CERTIFICATE_ALPN.to_vec()] };
         Arc::make_mut(&mut dialer.config).alpn_protocols = offered;
@@ -149,22 +173,35 @@ impl ClientTls {
     }
 
     async fn renew(&self) -> Credentials {
-        let shared = Arc::clone(&self.0);
+        let tls = self.clone();
         // The task fails only when the runtime shuts down.
-        let reloaded = tokio::task::spawn_blocking(move || shared.reload()).await.unwrap_or(Ok(()));
-        let renewed = self.0.source.renew().await.map(|login| self.0.login.store(Arc::new(login)));
+        let reloaded = tokio::task::spawn_blocking(move || tls.shared.reload(&tls.connections)).await.unwrap_or(Ok(()));
+        let renewed = self.shared.source.renew().await.map(|login| self.shared.login.store(Arc::new(login)));
         let failure = renewed.and(reloaded.map_err(|error| error.to_string())).err();
-        let has_warned = self.0.has_warned.swap(failure.is_some(), Ordering::Relaxed);
+        let has_warned = self.shared.has_warned.swap(failure.is_some(), Ordering::Relaxed);
         if let (Some(error), false) = (&failure, has_warned) {
             tracing::warn!(error, "the earlier credentials stay in use");
         }
-        Credentials { config: Arc::clone(&self.0.loaded.load().config), login: self.0.login.load_full(), failure }
+        Credentials { loaded: self.shared.loaded.load_full(), login: self.shared.login.load_full(), failure }
+    }
+
+    fn dialer<'a>(&'a self, credentials: &'a Credentials, address: &'a str) -> Dialer<'a> {
+        Dialer {
+            network: &*self.shared.inner,
+            config: Arc::clone(&credentials.loaded.config),
+            trust: Arc::clone(&credentials.loaded.trust),
+            allows_root_ca: self.allows_root_ca,
+            connections: &self.connections,
+            login: &credentials.login,
+            plain: PlainText::Refused,
+            address,
+        }
     }
 }
 
 impl Network for ClientTls {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
-        async move { self.renew().await.dialer(&*self.0.inner, address).connect().await }.boxed()
+        async move { self.dialer(&self.renew().await, address).connect().await }.boxed()
     }
 
     fn extra_time(&self) -> Duration {
@@ -178,28 +215,23 @@ impl Network for ClientTls {
     ) -> BoxFuture<'a, Result<(BoxedStream, ServerHello), HelloError>> {
         async move {
             let credentials = self.renew().await;
-            credentials.dialer(&*self.0.inner, address).open(hello).await.map_err(|error| credentials.explain(error))
+            self.dialer(&credentials, address).open(hello).await.map_err(|error| credentials.explain(error))
         }
         .boxed()
     }
 
     fn for_new_login(&self) -> Option<Arc<dyn Network>> {
-        self.0.source.is_renewable().then(|| Arc::new(self.clone()) as _)
+        self.shared.source.is_renewable().then(|| Arc::new(self.clone()) as _)
     }
 }
 
 impl fmt::Debug for ClientTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientTls").field("files", &self.0.files).finish_non_exhaustive()
+        f.debug_struct("ClientTls").field("files", &self.shared.files).finish_non_exhaustive()
     }
 }
 
 impl Credentials {
-    fn dialer<'a>(&'a self, network: &'a dyn Network, address: &'a str) -> Dialer<'a> {
-        let config = Arc::clone(&self.config);
-        Dialer { network, config, login: &self.login, plain: PlainText::Refused, address }
-    }
-
     /// If the renewal of the credentials failed, adds that to a refusal, because stale credentials may have caused the
     /// refusal.
     fn explain(&self, error: HelloError) -> HelloError {
@@ -214,14 +246,16 @@ impl Credentials {
 }
 
 impl Shared {
-    fn reload(&self) -> Result<(), SecurityError> {
+    fn reload(&self, connections: &OpenConnections) -> Result<(), SecurityError> {
         let identity = self.files.identity.iter().flat_map(|(certificate, key)| [certificate, key]);
         if identity.chain([&self.files.authority]).any(|path| PemFile::is_pipe(path)) {
             return Ok(());
         }
         let contents = Contents::read(&self.files)?;
         if contents != self.loaded.load().contents {
-            self.loaded.store(Arc::new(contents.load()?));
+            let loaded = Arc::new(contents.load()?);
+            self.loaded.store(Arc::clone(&loaded));
+            connections.set_trust(&loaded.trust);
         }
         Ok(())
     }
@@ -242,6 +276,6 @@ impl Contents {
         let identity =
             self.identity.as_ref().map(|(certificate, key)| Identity::parse(certificate, key)).transpose()?;
         let validities = identity.iter().flat_map(|identity| &identity.chain).map(|link| link.validity()).collect();
-        Ok(Loaded { config: configs::client(&trust, identity.as_ref()), validities, contents: self })
+        Ok(Loaded { config: configs::client(&trust, identity.as_ref()), trust, validities, contents: self })
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{AlertDescription, ClientConfig};
 use starling_core::name::NodeName;
 use starling_proto::hello::{self, Class, Hello, HelloError, HelloRefused, ServerHello};
@@ -18,8 +18,12 @@ use tokio::io::AsyncReadExt as _;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::Subject;
+use crate::authority::Usage;
 use crate::certificate::Certificate;
+use crate::open_connections::{OpenConnections, VerifiedChain};
 use crate::reasons::{self, NO_TLS, is_not_tls, tls_error};
+use crate::verifiers::Trust;
 
 /// Added to the connect timeout: TLS and the login take two more round trips, and the node may have to hash a password.
 pub(crate) const EXTRA_TIME: Duration = Duration::from_secs(3);
@@ -35,6 +39,10 @@ pub enum PlainText {
 pub(crate) struct Dialer<'a> {
     pub network: &'a dyn Network,
     pub config: Arc<ClientConfig>,
+    /// The CAs with which `config` verifies the node.
+    pub trust: Arc<Trust>,
+    pub allows_root_ca: bool,
+    pub connections: &'a OpenConnections,
     pub login: &'a Login,
     pub plain: PlainText,
     pub address: &'a str,
@@ -95,7 +103,7 @@ impl Dialer<'_> {
         let certified = certified_name(&stream)?;
         // In TLS 1.3 the dialer finishes first. The dialer learns that its certificate was refused only when it reads.
         match login::dial(&mut stream, self.login).await {
-            Ok(()) => Ok((stream, certified)),
+            Ok(()) => Ok((self.register(*stream, certified.clone()), certified)),
             Err(HelloError::Io(error)) => {
                 // If the write failed, the TLS alert with the reason is still waiting to be read.
                 let unread = || refusal(&stream.read_u8().now_or_never()?.err()?);
@@ -103,6 +111,16 @@ impl Dialer<'_> {
             }
             Err(error) => Err(error),
         }
+    }
+
+    fn register(&self, stream: TlsStream<BoxedStream>, certified: Option<NodeName>) -> BoxedStream {
+        let chain = VerifiedChain {
+            certificates: chain_of(&stream).to_vec(),
+            usage: Usage::Server,
+            subject: certified.map_or(Subject::AnyNode, Subject::Node),
+            time: UnixTime::now(),
+        };
+        self.connections.add(stream, chain, &self.trust)
     }
 
     /// Performs the TLS handshake. Returns `None` if the node does not speak TLS.
@@ -127,10 +145,26 @@ impl Dialer<'_> {
     async fn attempt(&self) -> Result<Attempt, HelloError> {
         let stream = self.connect_plain().await?;
         match TlsConnector::from(Arc::clone(&self.config)).connect(server_name(self.address), stream).await {
-            Ok(stream) => Ok(Attempt::Established(Box::new(stream))),
+            Ok(stream) => self.check_for_root_ca(&stream).map(|()| Attempt::Established(Box::new(stream))),
             Err(error) if tls_error(&error).is_some_and(is_not_tls) => Ok(Attempt::NotTls),
             Err(error) => refusal(&error).map_or(Ok(Attempt::Broken(error)), Err),
         }
+    }
+
+    /// Host names are not verified, so any server under a trusted root could pose as a node, and would get the login.
+    fn check_for_root_ca(&self, stream: &TlsStream<BoxedStream>) -> Result<(), HelloError> {
+        if self.allows_root_ca {
+            return Ok(());
+        }
+        let intermediates: Vec<Certificate> =
+            chain_of(stream).iter().skip(1).cloned().filter_map(Certificate::parse).collect();
+        let Some(root) = self.trust.nodes().parent_of(&intermediates) else { return Ok(()) };
+        Err(HelloError::Tls(format!(
+            "the CA file has the root `{}`, so any server under that root could pose as a node: keep only the \
+             intermediate CA that signs nodes in the file. If the root signs only for this cluster, use \
+             --tls-allow-root-ca, `ClientTls::allow_root_ca` in Rust, or `tls_allow_root_ca = \"on\"` for a node's links",
+            root.common_name().unwrap_or_default()
+        )))
     }
 
     /// Whether the node answers a plain-text hello. The hello is anonymous, so no credentials are exposed.
@@ -162,9 +196,12 @@ fn refusal(error: &io::Error) -> Option<HelloError> {
 /// The node name in the peer's certificate. `None` for a shared certificate, which any node may use.
 fn certified_name(stream: &TlsStream<BoxedStream>) -> Result<Option<NodeName>, HelloError> {
     let nameless = || HelloError::Tls("the node has no name".to_owned());
-    let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let leaf = leaf.and_then(|leaf| Certificate::parse(leaf.clone().into_owned())).ok_or_else(nameless)?;
+    let leaf = chain_of(stream).first().cloned().and_then(Certificate::parse).ok_or_else(nameless)?;
     if leaf.is_shared() { Ok(None) } else { leaf.node_name().map(Some).ok_or_else(nameless) }
+}
+
+fn chain_of(stream: &TlsStream<BoxedStream>) -> &[CertificateDer<'static>] {
+    stream.get_ref().1.peer_certificates().unwrap_or_default()
 }
 
 /// The server name (SNI) for an address, for proxies that route by SNI. rustls sends no SNI for an IP address.

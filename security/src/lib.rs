@@ -3,6 +3,7 @@
 //! A cluster has two certificate authorities (CAs): one signs node certificates, the other client certificates. The CA
 //! that verifies a certificate decides whether its holder is a node or a user, so a client can never pose as a node.
 //! Only TLS 1.3 is supported. Sessions are never resumed, so every connection is checked against the current CAs.
+//! An open connection ends when its CA is retired (`open_connections.rs`).
 //!
 //! | to | use |
 //! | --- | --- |
@@ -27,6 +28,7 @@ mod error;
 mod folder;
 mod login_source;
 mod node;
+mod open_connections;
 mod pem;
 mod reasons;
 mod region;

@@ -30,6 +30,7 @@ use crate::node::files::{Contents, Loaded};
 use crate::node::https::HttpsCertificate;
 pub use crate::node::https::HttpsFiles;
 pub use crate::node::in_use::{CertificateInUse, CertificateRole};
+use crate::open_connections::{OpenConnections, VerifiedChain};
 use crate::pem::PemFile;
 use crate::{Certified, PlainText, SecurityError, reasons};
 
@@ -74,6 +75,7 @@ pub struct NodeTls {
     files: NodeFiles,
     name: NodeName,
     loaded: ArcSwap<Loaded>,
+    connections: OpenConnections,
     https: Option<HttpsCertificate>,
     prefers_http1: AtomicBool,
 }
@@ -84,9 +86,16 @@ impl NodeTls {
     /// the key, has expired, or is from another CA. It is also an error if nodes and clients have the same CA, or
     /// if a CA file has a root above another CA without [`NodeFiles::allows_root_ca`].
     pub fn load(files: NodeFiles, name: &NodeName) -> Result<Arc<NodeTls>, SecurityError> {
-        let loaded = ArcSwap::from_pointee(Contents::read(&files)?.load(name, files.allows_root_ca)?);
+        let loaded = Contents::read(&files)?.load(name, files.allows_root_ca)?;
         let https = files.https.clone().map(HttpsCertificate::load).transpose()?;
-        Ok(Arc::new(NodeTls { files, name: name.clone(), loaded, https, prefers_http1: AtomicBool::new(false) }))
+        Ok(Arc::new(NodeTls {
+            files,
+            name: name.clone(),
+            connections: OpenConnections::new(&loaded.trust),
+            loaded: ArcSwap::from_pointee(loaded),
+            https,
+            prefers_http1: AtomicBool::new(false),
+        }))
     }
 
     /// From now on, a client that offers both versions of HTTP gets HTTP/1.1.
@@ -98,7 +107,8 @@ impl NodeTls {
         self.prefers_http1.load(Ordering::Relaxed)
     }
 
-    /// Reads the files again, and says whether they had changed. It blocks. Open connections are not affected.
+    /// Reads the files again, and says whether they had changed. It blocks. An open connection ends only if the CA of
+    /// the other side's certificate is no longer trusted.
     ///
     /// # Errors
     /// As [`NodeTls::load`]. The earlier files stay in use, so a certificate and its key may be replaced one after the other.
@@ -117,7 +127,9 @@ impl NodeTls {
         let contents = Contents::read(&self.files)?;
         let has_changed = contents != self.loaded.load().contents;
         if has_changed {
-            self.loaded.store(Arc::new(contents.load(&self.name, *allows_root_ca)?));
+            let loaded = Arc::new(contents.load(&self.name, *allows_root_ca)?);
+            self.loaded.store(Arc::clone(&loaded));
+            self.connections.set_trust(&loaded.trust);
         }
         Ok(has_changed)
     }
@@ -166,12 +178,21 @@ impl NodeTls {
                 return Err(refusal);
             }
         };
+        let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+        let Some(chain) = Chain::of(&certificates) else {
+            return Ok((Box::new(stream), Handshake { certified: None }));
+        };
         // Verify the chain a second time to identify the caller, because rustls does not return the result of its
         // verifier.
-        let chain = stream.get_ref().1.peer_certificates().and_then(Chain::of);
-        let certified = chain.map(|chain| loaded.trust.identify(chain, Usage::Client, UnixTime::now())).transpose();
-        let certified = certified.map_err(|error| refused(&error))?;
-        Ok((Box::new(stream), Handshake { certified }))
+        let time = UnixTime::now();
+        let certified = loaded.trust.identify(chain, Usage::Client, time).map_err(|error| refused(&error))?;
+        let chain = VerifiedChain { certificates, usage: Usage::Client, subject: certified.subject.clone(), time };
+        Ok((self.connections.add(stream, chain, &loaded.trust), Handshake { certified: Some(certified) }))
+    }
+
+    /// See [`NodeFiles::allows_root_ca`].
+    pub fn allows_root_ca(&self) -> bool {
+        self.files.allows_root_ca
     }
 
     /// Dials other nodes over `inner`, and logs in by certificate. A node whose hello has another name than its certificate
@@ -205,8 +226,18 @@ struct NodeNetwork {
 
 impl NodeNetwork {
     fn dialer<'a>(&'a self, address: &'a str) -> Dialer<'a> {
-        let config = Arc::clone(&self.tls.loaded.load().dialing);
-        Dialer { network: &*self.inner, config, login: &self.login, plain: self.plain, address }
+        let loaded = self.tls.loaded.load();
+        Dialer {
+            network: &*self.inner,
+            config: Arc::clone(&loaded.dialing),
+            trust: Arc::clone(&loaded.trust),
+            // The node has checked its CA files when it loaded them.
+            allows_root_ca: true,
+            connections: &self.tls.connections,
+            login: &self.login,
+            plain: self.plain,
+            address,
+        }
     }
 }
 

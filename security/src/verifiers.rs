@@ -76,6 +76,15 @@ impl Trust {
         self.clients.is_some()
     }
 
+    pub fn has_same_cas(&self, other: &Trust) -> bool {
+        self.nodes.ders() == other.nodes.ders()
+            && self.clients.as_ref().map(Authority::ders) == other.clients.as_ref().map(Authority::ders)
+    }
+
+    pub fn nodes(&self) -> &Authority {
+        &self.nodes
+    }
+
     pub fn identify(&self, chain: Chain, usage: Usage, now: UnixTime) -> Result<Certified, Error> {
         let leaf = Certificate::parse(chain.leaf.clone().into_owned()).ok_or(CertificateError::BadEncoding)?;
         let as_client = self.clients.as_ref().map(|clients| clients.verify(chain, usage, now));

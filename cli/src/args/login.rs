@@ -12,6 +12,7 @@ use crate::args::config_file::{ConfigText, variable};
 use crate::output::Failure;
 
 const USER: &str = "STARLING_USER";
+const ALLOW_ROOT_CA: &str = "STARLING_TLS_ALLOW_ROOT_CA";
 pub const HEADING: &str = "Logging in";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Deserialize)]
@@ -39,6 +40,10 @@ pub struct LoginOptions {
     /// The private key of --tls-certificate-file
     #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
     pub tls_key_file: Option<PathBuf>,
+    /// Accept a root CA above the CA of the nodes; any server under that root can then pose as a node
+    #[arg(long, global = true, help_heading = HEADING)]
+    #[serde(default)]
+    pub tls_allow_root_ca: bool,
 }
 
 impl LoginOptions {
@@ -60,6 +65,12 @@ impl LoginOptions {
     fn of_environment(variable: impl Fn(&str) -> Option<String>) -> Result<LoginOptions, Failure> {
         let path = |name: &str| variable(name).map(PathBuf::from);
         let user = variable(USER).map(|name| name.parse::<UserName>()).transpose();
+        // `starling-node` reads the same variable.
+        let tls_allow_root_ca = match variable(ALLOW_ROOT_CA).as_deref() {
+            Some("on") => true,
+            Some("off") | None => false,
+            Some(_) => return Err(Failure::usage(format!("{ALLOW_ROOT_CA} has to be `on` or `off`"))),
+        };
         Ok(LoginOptions {
             certs_dir: path("STARLING_CERTS_DIR"),
             user: user.map_err(|error| Failure::usage(format!("{USER}: {error}")))?,
@@ -68,6 +79,7 @@ impl LoginOptions {
             tls_authority_file: path("STARLING_TLS_AUTHORITY_FILE"),
             tls_certificate_file: path("STARLING_TLS_CERTIFICATE_FILE"),
             tls_key_file: path("STARLING_TLS_KEY_FILE"),
+            tls_allow_root_ca,
         })
     }
 
@@ -82,6 +94,7 @@ impl LoginOptions {
             tls_authority_file: beside(self.tls_authority_file),
             tls_certificate_file: beside(self.tls_certificate_file),
             tls_key_file: beside(self.tls_key_file),
+            tls_allow_root_ca: self.tls_allow_root_ca,
         }
     }
 
@@ -92,6 +105,7 @@ impl LoginOptions {
         let lower_authority = lower.tls_authority_file.clone().filter(|_| self.certs_dir.is_none());
         let tls_authority_file = self.tls_authority_file.clone().or(lower_authority);
         let certs_dir = self.certs_dir.clone().or(lower.certs_dir.clone());
+        let tls_allow_root_ca = self.tls_allow_root_ca || lower.tls_allow_root_ca;
         let is_other_user = self.user.is_some() && lower.user.is_some() && self.user != lower.user;
         let identity = if self.names_its_user() {
             self
@@ -102,7 +116,7 @@ impl LoginOptions {
         } else {
             lower
         };
-        LoginOptions { certs_dir, tls_authority_file, ..identity }
+        LoginOptions { certs_dir, tls_authority_file, tls_allow_root_ca, ..identity }
     }
 
     /// A token and a certificate need no --user.

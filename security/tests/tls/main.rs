@@ -8,4 +8,5 @@ mod handshakes;
 mod node_files;
 mod openssl;
 mod other_tools;
+mod retired_ca;
 mod support;

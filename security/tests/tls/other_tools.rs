@@ -5,7 +5,7 @@ use starling_security::{ClientFiles, ClientTls, HttpsFiles, NodeFiles, NodeTls, 
 use tempfile::TempDir;
 
 use crate::openssl::{AUTHORITY, EC_SEC1, LEAF, Openssl, RSA_PKCS1, RSA_PKCS8};
-use crate::support::{Acceptor, assert_says, name, node, now, user};
+use crate::support::{Acceptor, assert_says, name, node, now, open, user};
 
 /// The roots `nodes` and `clients`, and the node n1.
 fn prepared() -> (Openssl, TempDir) {
@@ -64,7 +64,7 @@ async fn a_chain_with_its_key_in_one_file_and_a_name_only_among_the_hosts_is_acc
     openssl.cat(&["n1.key", "n1.crt", "middle.crt", "nodes.crt"], "n1.key");
     openssl.cat(&["n1.crt", "middle.crt"], "n1.crt");
     let in_one = NodeFiles { certificate: openssl.file("n1.key"), allows_root_ca: true, ..files(&openssl, "n1") };
-    assert_eq!(start(in_one).await.accepts(&showing(&openssl, "n1")).await, node("n1"));
+    assert_eq!(start(in_one).await.accepts(&showing(&openssl, "n1").allow_root_ca(true)).await, node("n1"));
 }
 
 #[tokio::test]
@@ -95,6 +95,25 @@ fn a_root_above_the_ca_of_nodes_or_users_is_refused_at_the_start_and_at_a_reload
     openssl.cat(&["n1.crt", "middle.crt"], "n1.crt");
     assert_says(NodeTls::load(files(&openssl, "n1"), &name("n1")).unwrap_err(), "could pass for a node");
     NodeTls::load(NodeFiles { allows_root_ca: true, ..files(&openssl, "n1") }, &name("n1")).unwrap();
+}
+
+#[tokio::test]
+async fn a_client_refuses_a_root_above_the_ca_of_the_nodes() {
+    let (openssl, _directory) = prepared();
+    openssl.root("root", EC_SEC1);
+    openssl.issue("nodes", EC_SEC1, "/CN=nodes", "root", AUTHORITY);
+    openssl.issue("n1", EC_SEC1, "/CN=n1", "nodes", LEAF);
+    openssl.cat(&["n1.crt", "nodes.crt"], "chain.crt");
+    openssl.cat(&["nodes.crt", "root.crt"], "bundle.crt");
+    let trusting = |file| {
+        ClientTls::new(ClientFiles { authority: openssl.file(file), identity: None }, Login::Certificate).unwrap()
+    };
+    for (certificate, authority) in [("chain.crt", "root.crt"), ("n1.crt", "bundle.crt")] {
+        let n1 = start(NodeFiles { certificate: openssl.file(certificate), ..files(&openssl, "n1") }).await;
+        assert_says(open(&trusting(authority), &n1.address).await.unwrap_err(), "has the root `root`");
+        open(&trusting(authority).allow_root_ca(true), &n1.address).await.unwrap();
+        open(&trusting("nodes.crt"), &n1.address).await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -38,7 +38,7 @@ async fn a_cluster_runs_on_certificates_of_openssl() {
     });
     cluster.set_flags(&["--tls-allow-root-ca", "on"]);
     cluster.set_tls("require");
-    cluster.use_tls();
+    cluster.use_tls_with_root_ca();
     cluster.start_all().await;
     cluster.init(Default::default()).await;
 
@@ -46,7 +46,11 @@ async fn a_cluster_runs_on_certificates_of_openssl() {
     for index in 1..=3 {
         assert!(cluster.http(index).metric(EXPIRY).await > 0.0);
     }
-    assert_eq!(Starling::of(&cluster).json(0, &["whoami"])["user"], "root");
+    // The certificate of n2 shows that the CLI's CA is a root above another CA.
+    let starling = Starling::of_node(&cluster, 2);
+    let refusal = starling.error(7, &["whoami"]).to_string();
+    assert!(refusal.contains("has the root `nodes-authority`") && refusal.contains("--tls-allow-root-ca"), "{refusal}");
+    assert_eq!(starling.json(0, &["whoami", "--tls-allow-root-ca"])["user"], "root");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -131,7 +135,7 @@ async fn the_authority_of_nodes_is_rotated_while_the_cluster_serves() {
             assert_all_replicas_serve(&cluster, "mixed").await;
         }
     }
-    ControlClient::connect_over(&old_n3, cluster.address(1)).await.unwrap();
+    let open = ControlClient::connect_over(&old_n3, cluster.address(1)).await.unwrap();
 
     certs.retire_old_authorities("nodes-authority").unwrap();
     for index in 1..=3 {
@@ -143,12 +147,42 @@ async fn the_authority_of_nodes_is_rotated_while_the_cluster_serves() {
         })
         .await;
     }
+    wait_closed(&open).await;
     cluster.stop(3);
     cluster.restart(3).await;
     assert_all_replicas_serve(&cluster, "rotated").await;
     load.wait_for_rounds(10).await;
     load.end().await;
     recorder.judge(&mut cluster, &[AcknowledgedWriteLost, ReplicasDiffer]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retired_client_ca_ends_its_native_and_http_connections() {
+    let cluster = Cluster::start_secure(1).await;
+    let certs = cluster.certs();
+    let copies = tempfile::tempdir().unwrap();
+    for file in ["nodes-authority.crt", "client-root.crt", "client-root.key"] {
+        fs::copy(certs.path().join(file), copies.path().join(file)).unwrap();
+    }
+    let old_root = ClientTls::from_folder(copies.path(), "root").unwrap();
+    let native = ControlClient::connect_over(&old_root, cluster.address(1)).await.unwrap();
+    let mut http = cluster.http(1).over(old_root).connect().await.unwrap();
+    let renewing = cluster.control(1).await.unwrap();
+
+    certs.rotate_authority("clients-authority", AUTHORITY_LIFETIME).unwrap();
+    wait_logged(&cluster, 1, RELOADED).await;
+    certs.renew("client-root", CERTIFICATE_LIFETIME).unwrap();
+    native.whoami(WITHIN).await.unwrap();
+    assert_eq!(http.send("GET", "/metrics", &[], "").await.unwrap().status, 200);
+
+    certs.retire_old_authorities("clients-authority").unwrap();
+    wait_closed(&native).await;
+    wait_logged(&cluster, 1, "closed the connections whose CA is no longer trusted").await;
+    assert!(http.send("GET", "/metrics", &[], "").await.is_err());
+    eventually("a client with a renewed certificate connects again", || async {
+        renewing.whoami(WITHIN).await.map_err(|error| error.to_string())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -228,6 +262,13 @@ pub(super) async fn assert_all_replicas_serve(cluster: &Cluster, key: &'static s
     let carts = cluster.client().await.bucket("carts").unwrap();
     carts.put(key, "milk").w(level("all")).timeout(WITHIN).await.unwrap();
     assert_eq!(texts(&carts.get(key).r(level("all")).timeout(WITHIN).await.unwrap()), ["milk"]);
+}
+
+async fn wait_closed(connection: &ControlClient) {
+    eventually("the node closes the connection", || async {
+        connection.whoami(WITHIN).await.err().ok_or_else(|| "it still answers".to_owned())
+    })
+    .await;
 }
 
 /// What `openssl` prints about a handshake with n1. It contains the certificate.

@@ -18,6 +18,7 @@ use starling_security::CERTIFICATE_LIFETIME;
 use starling_tests::{Cluster, Starling, eventually, text, texts};
 
 use crate::security::WITHIN;
+use crate::security::certificates::wait_logged;
 
 const USER: &str = "link";
 const LINKED: &str = "carts*";
@@ -87,6 +88,25 @@ async fn a_link_needs_a_user_of_the_other_region_who_can_do_nothing_else() {
     assert_refused(control.ask(call::regions(), WITHIN).await, "permission denied");
     let inventory = control.ask(call::link_inventory(patterns("salaries")), WITHIN).await.unwrap();
     assert!(matches!(inventory, Err(RegionError::Denied(_))), "{inventory:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_closes_its_connection_when_the_ca_of_the_gateway_is_retired() {
+    let (eu, us) = tokio::join!(secure_node(), secure_node());
+    add_link_user(&us, USER, LINKED).await;
+    copy_certificates(&eu, "us", &us);
+    eventually("the region is linked", || link(&eu, "us", &us, LINKED)).await;
+    wait_logged(&eu, 1, "connected to another region").await;
+
+    // Any other CA will do as the replacement.
+    let ca = eu.certs().path().join("nodes-authority.crt");
+    fs::copy(ca, eu.certs().path().join("regions/us/nodes-authority.crt")).unwrap();
+    wait_logged(&eu, 1, "closed the connections whose CA is no longer trusted").await;
+    eventually("the link is refused at its next dial", || async {
+        let status = format!("{:?}", eu.control(1).await.unwrap().ask(call::regions(), WITHIN).await.unwrap());
+        if status.contains("not signed by a trusted authority") { Ok(()) } else { Err(status) }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,6 +13,7 @@ use crate::output::Failure;
 pub struct LoginMethod {
     /// The CA that has signed the certificates of the nodes.
     pub authority: PathBuf,
+    pub allows_root_ca: bool,
     pub proof: Proof,
 }
 
@@ -25,12 +26,13 @@ pub enum Proof {
 }
 
 impl LoginMethod {
-    /// None for plain text, which is used only if no option is set.
+    /// None for plain text, which is used only if no option names a file or a user.
     ///
     /// # Errors
     /// A usage error if options are missing, or contradict each other.
     pub fn of(options: LoginOptions) -> Result<Option<LoginMethod>, Failure> {
-        if options == LoginOptions::default() {
+        let allows_root_ca = options.tls_allow_root_ca;
+        if options == (LoginOptions { tls_allow_root_ca: allows_root_ca, ..LoginOptions::default() }) {
             return Ok(None);
         }
         if let Some(missing) = options.certs_dir.as_ref().filter(|dir| !dir.is_dir()) {
@@ -43,7 +45,7 @@ impl LoginMethod {
             Failure::usage("a login needs TLS, but the certificate of the nodes' authority is not set")
                 .hint("use --certs-dir DIR or --tls-authority-file FILE; an open cluster needs no login")
         })?;
-        Ok(Some(LoginMethod { authority, proof: Proof::of(options, folder.as_ref())? }))
+        Ok(Some(LoginMethod { authority, allows_root_ca, proof: Proof::of(options, folder.as_ref())? }))
     }
 }
 

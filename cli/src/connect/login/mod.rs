@@ -140,7 +140,7 @@ fn install(method: Option<LoginMethod>, may_ask: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-fn load(LoginMethod { authority, proof }: &LoginMethod, may_ask: bool) -> Result<ClientTls, Failure> {
+fn load(LoginMethod { authority, allows_root_ca, proof }: &LoginMethod, may_ask: bool) -> Result<ClientTls, Failure> {
     forbid_core_dumps();
     let (identity, login) = match proof.clone() {
         Proof::Certificate { certificate, key } => (Some((certificate, key)), Login::Certificate.into()),
@@ -160,7 +160,8 @@ fn load(LoginMethod { authority, proof }: &LoginMethod, may_ask: bool) -> Result
             (None, Login::Password { user, password }.into())
         }
     };
-    ClientTls::with_source(ClientFiles { authority: authority.clone(), identity }, login).map_err(Failure::wrong_file)
+    let tls = ClientTls::with_source(ClientFiles { authority: authority.clone(), identity }, login);
+    Ok(tls.map_err(Failure::wrong_file)?.allow_root_ca(*allows_root_ca))
 }
 
 fn current() -> MutexGuard<'static, Option<(LoginMethod, ClientTls)>> {

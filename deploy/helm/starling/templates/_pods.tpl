@@ -148,6 +148,9 @@ spec:
             configMapKeyRef: { name: {{ $name }}-initialised, key: initialised, optional: true }
         {{- if $values.tls.enabled }}
         - { name: STARLING_CERTS_DIR, value: /etc/starling/certs }
+        {{- with get $values.settings "tls_allow_root_ca" }}
+        - { name: STARLING_TLS_ALLOW_ROOT_CA, value: {{ quote . }} }
+        {{- end }}
         {{- end }}
       {{- if $credentials }}
       envFrom:

@@ -38,12 +38,11 @@ use std::sync::{Arc, Mutex};
 
 use starling_core::access::{Accounts, Permission, Rights};
 use starling_core::name::RegionName;
-use starling_core::wall::WallTime;
 use starling_gossip::seal::Rejection;
 use starling_proto::access::{AccessError, ExportedAccounts, KeySummaries, LoginMethod};
 use starling_proto::conditions::{Protection, SecurityConditions};
 use starling_proto::network::Network;
-use starling_security::NodeTls;
+use starling_security::{ClientTls, NodeTls};
 
 use self::authorize::RefusalCounts;
 pub use self::caller::Caller;
@@ -64,7 +63,8 @@ pub struct Security {
     /// None if TLS is off.
     tls_state: Option<TlsState>,
     below_tls: Arc<dyn Network>,
-    region_expiries: Mutex<BTreeMap<RegionName, WallTime>>,
+    /// The certificates that were last loaded for each link.
+    region_tls: Mutex<BTreeMap<RegionName, ClientTls>>,
     all_rights: Arc<Rights>,
     signer: ContextSigner,
     refusals: RefusalCounts,
@@ -90,7 +90,7 @@ impl Security {
             cluster,
             tls_state,
             below_tls: network,
-            region_expiries: Mutex::default(),
+            region_tls: Mutex::default(),
             all_rights: Arc::new(Rights::all()),
             signer,
             refusals: RefusalCounts::default(),

@@ -30,22 +30,27 @@ impl Security {
         let directory = directories.join(name.as_str());
         let loaded = parts.environment.block(move || ClientTls::for_region(&directory, below)).await;
         let network = loaded.map_err(|panic| panic.to_string())?.map_err(|error| error.to_string())?;
-        lock(&self.region_expiries).extend(network.expires().map(|expires| (name.clone(), expires)));
+        let mut network = network.allow_root_ca(parts.tls.allows_root_ca());
+        let mut region_tls = lock(&self.region_tls);
+        if let Some(previous) = region_tls.get(name) {
+            network = network.replacing(previous);
+        }
+        region_tls.insert(name.clone(), network.clone());
         Ok(Arc::new(network))
     }
 
     /// The earliest expiry in the client certificate chain that was last loaded for a link. None without a certificate.
     pub fn region_certificate_expiry(&self, name: &RegionName) -> Option<WallTime> {
-        lock(&self.region_expiries).get(name).copied()
+        lock(&self.region_tls).get(name)?.expires()
     }
 
-    /// Refreshes the expiry times of the links' certificates. A healthy link never dials again, so the expiry warning
-    /// would otherwise remain after a renewal.
+    /// Reloads the links' certificates, because a healthy link never dials again. Otherwise the expiry warning would
+    /// remain after a renewal, and a connection would outlive the CA of its gateway.
     pub(super) async fn reload_region_certificates(self: Arc<Self>) {
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;
             let Some(ring) = self.cluster.store.ring() else { continue };
-            lock(&self.region_expiries).retain(|name, _| ring.mesh().links.contains_key(name));
+            lock(&self.region_tls).retain(|name, _| ring.mesh().links.contains_key(name));
             for name in ring.mesh().links.keys() {
                 // The next dial reports files that cannot be used.
                 drop(self.region_network(name).await);

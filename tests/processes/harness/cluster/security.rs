@@ -50,6 +50,11 @@ impl Cluster {
         self.dialer.tls.get_or_init(|| self.tls_of("root"));
     }
 
+    /// Like [`Cluster::use_tls`], for a cluster whose CA file has a root above another CA.
+    pub fn use_tls_with_root_ca(&self) {
+        self.dialer.tls.get_or_init(|| self.tls_of("root").allow_root_ca(true));
+    }
+
     /// None while the harness uses plain text.
     pub(crate) fn own_tls(&self) -> Option<&ClientTls> {
         self.dialer.tls.get()
