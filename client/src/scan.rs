@@ -144,6 +144,13 @@ impl Scan {
         self
     }
 
+    /// Shows only states that a majority of their primaries holds, as a get does. Use this for a copy that the change feed
+    /// keeps current, because the feed has no event for a write that is lost with its only disk. Nodes of 0.1.5 ignore it.
+    pub fn wait_for_repair(mut self) -> Scan {
+        self.request.options.wait_for_repair = true;
+        self
+    }
+
     /// How many pages [`Scan::ordered`] requests at once; at least 1.
     pub fn at_once(self, at_once: usize) -> Scan {
         Scan { at_once: at_once.max(1), ..self }

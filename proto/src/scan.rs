@@ -42,6 +42,8 @@ starling_core::options! {
         optional 1 => pub oversized_up_to: Option<Bytes>,
         /// A page that may be incomplete says so, and is not refused.
         optional 2 => pub allow_incomplete: bool,
+        /// The page shows only states that a majority of their primaries holds, and repairs replicas to get there.
+        optional 3 => pub wait_for_repair: bool,
     }
 }
 

@@ -186,6 +186,11 @@ impl<'a> PartitionTree<'a> {
         PartitionTree { engine, sums, least }
     }
 
+    /// Whether a commit in the partition is under way. Its records can be readable before the sums include them.
+    pub fn is_changing(&self, partition: Partition) -> bool {
+        self.sums.is_changing(partition)
+    }
+
     /// The leaves of all buckets in a branch, by position.
     pub(crate) fn leaves(&self, branch: Branch) -> impl Iterator<Item = Result<Leaf, EngineError>> {
         self.sums.leaves(self.engine, branch.partition, branch.positions())

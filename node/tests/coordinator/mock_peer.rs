@@ -15,6 +15,7 @@ use starling_core::ring::Epoch;
 use starling_core::rollback::WatermarkCheck;
 use starling_core::settings::Settings;
 use starling_core::tombstone_gc::GcFence;
+use starling_core::tree::Answer;
 use starling_node::cluster::link::Link;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget};
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError, WithOptions};
@@ -67,6 +68,8 @@ pub struct Script {
     pub refusal: Option<Refusal>,
     /// Copies of these keys are refused, as on a full disk.
     pub refused_keys: BTreeSet<ObjectKey>,
+    /// The peer confirms every sum of a hash tree.
+    pub has_same_trees: bool,
     /// If set, a forwarded write fails with this error.
     pub write_error: Option<RequestError>,
     /// Requests of earlier epochs are refused.
@@ -153,6 +156,9 @@ impl Script {
             }
             Request::List { request } => Response::List(self.list(request.body).into()),
             Request::Buckets { request } => Response::Buckets(self.buckets(request.body).into()),
+            Request::Compare { request } if self.has_same_trees => {
+                Response::Compare(Ok(request.body.branches.iter().map(|_| Answer::Same).collect()).into())
+            }
             // No answer for a branch means that the trees differ.
             Request::Compare { .. } => Response::Compare(Ok(Vec::new()).into()),
             Request::Clock { .. } => Response::Clock(self.clock.into()),

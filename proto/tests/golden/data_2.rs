@@ -144,6 +144,7 @@ fn add_responses(table: &mut Table) {
     table.row("failover of a range", &RangeOptions { is_failover: true, ..RangeOptions::default() });
     table.row("failover of a query", &QueryOptions { is_failover: true, ..QueryOptions::default() });
     table.row("ScanOptions, incomplete", &ScanOptions { allow_incomplete: true, ..ScanOptions::default() });
+    table.row("ScanOptions, repair", &ScanOptions { wait_for_repair: true, ..ScanOptions::default() });
     table.row("RangeOptions, incomplete", &RangeOptions { allow_incomplete: true, ..RangeOptions::default() });
     table.heading("options for TTLs");
     table.row("extends_ttl", &PutOptions { extends_ttl: true, ..PutOptions::default() });

@@ -106,6 +106,10 @@ impl SumCache {
         self.only.as_ref().is_none_or(|only| only.include(key.bucket()))
     }
 
+    pub(super) fn is_changing(&self, partition: Partition) -> bool {
+        self.with(partition, |sums| sums.branches.iter().any(|branch| branch.is_changing))
+    }
+
     /// Keeps the sums in step with a batch, which `commit` makes durable.
     pub fn write_through<E>(&self, changes: &TreeChanges, commit: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
         self.each_change(changes, |sums, change| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 use starling_client::{Client, Metadata};
 use starling_core::object::SiblingMode;
-use starling_tests::{Cluster, PATIENT_NODES, Starling, level, text};
+use starling_tests::{Cluster, PATIENT_NODES, Starling, level, text, texts};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Target, contents, counts, mode_of, sessions_with_last_write_wins, set, setting_of, single_node};
@@ -113,4 +113,17 @@ async fn change_and_reap(cluster: &Cluster, client: &Client) {
     set(&client.bucket("later").unwrap(), "alice", "apples").await;
     carts.delete("k0").w(level("all")).await.unwrap();
     cluster.wait_collected(&[1, 2, 3], &carts, "k0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_stores_a_value_on_a_majority_before_it_saves_the_value() {
+    let mut cluster = Cluster::start_without_anti_entropy(3).await;
+    let client = cluster.patient_client().await;
+    let starling = Starling::of_node(&cluster, 1);
+    cluster.kill_noticed(&[2, 3]).await;
+    client.bucket("carts").unwrap().put("alice", "figs").w(level("one")).await.unwrap();
+    cluster.restart(2).await;
+
+    Target::new(&starling, "backups").create(&[]);
+    assert_eq!(texts(&cluster.own_copy(&client, 2, "carts", "alice").await.unwrap()), ["figs"]);
 }

@@ -104,7 +104,7 @@ impl Reading<'_> {
         last: u16,
         extent: Extent,
     ) -> Result<Option<Setback>, BackupError> {
-        let scan = self.backup.client.bucket_named(name.clone()).scan().allow_incomplete();
+        let scan = self.backup.client.bucket_named(name.clone()).scan().allow_incomplete().wait_for_repair();
         let scan = scan.partitions(from.partition..=last).values_only();
         let pages_from =
             |at: &Position| at.cursor.iter().flat_map(|text| text.parse()).fold(scan.clone(), Scan::after).pages();

@@ -195,10 +195,10 @@ impl Feed {
             limit: *limit,
             contents: ScanContents { values: true, clocks: true, tombstones: false },
             // A write that the scan misses gets its event when it reaches the primaries.
-            options: ScanOptions { allow_incomplete: true, ..ScanOptions::default() },
+            options: ScanOptions { allow_incomplete: true, wait_for_repair: true, ..ScanOptions::default() },
             ..ScanRequest::new(selection.bucket.clone())
         };
-        let page = Arc::clone(&self.coordinator).scan_for_feed(request.clone(), scan).await?;
+        let page = Arc::clone(&self.coordinator).scan(request.clone(), scan).await?;
         if self.renew_watermarks(&request, selection, &mut cursor, &BTreeSet::new()).await? == Past::Undone {
             return self.rescan(&request, selection).await;
         }

@@ -29,10 +29,6 @@ const FEED_UNDONE: Excuse =
     Excuse("expired cursor: a rollback has turned its feed off", Ceiling { percent: 5, times: 3 });
 const OLDER_EVENT: Excuse =
     Excuse("older event: an old copy has forgotten a write of its key", Ceiling { percent: 5, times: 5 });
-const ONLY_SCANNED: Excuse = Excuse(
-    "consumer differs: only a scan has shown the value, and a disk with its key is lost",
-    Ceiling { percent: 5, times: 50 },
-);
 const OLD_COPY: Excuse = Excuse(
     "consumer differs: an old copy that peers may have missed has an earlier state of the key",
     Ceiling { percent: 10, times: 50 },
@@ -136,8 +132,7 @@ impl Simulation {
         let (stored, copied) =
             (witness.live_values(key, &BTreeSet::new(), time::wall()), copy.values(key, time::wall()));
         let is_excused = || {
-            ONLY_SCANNED.count_if(copy.is_from_scan(key) && !copied.is_subset(&stored) && witness.was_on_lost_disk(key))
-                || OLD_COPY.count_if(witness.may_return(key) && witness.was_rolled_back(key, self.now))
+            OLD_COPY.count_if(witness.may_return(key) && witness.was_rolled_back(key, self.now))
                 || LOST_STATE.count_if(witness.strict.excused.contains_key(key))
         };
         (stored != copied && !is_excused())

@@ -27,8 +27,4 @@ impl Witness {
     pub fn was_rolled_back(&self, key: &ObjectKey, by: SimTime) -> bool {
         self.forgotten.get(key).is_some_and(|at| *at <= by)
     }
-
-    pub fn was_on_lost_disk(&self, key: &ObjectKey) -> bool {
-        self.disks.iter().any(|disk| disk.lost_clocks().contains_key(key))
-    }
 }

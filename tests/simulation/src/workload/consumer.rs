@@ -38,7 +38,8 @@ pub struct ConsumerCopy(Arc<Mutex<CopyState>>);
 #[derive(Default)]
 pub struct CopyState {
     keys: BTreeMap<Bytes, Entry>,
-    /// The keys whose latest event is from a scan. A scan may show a write that only one disk has.
+    /// The keys whose latest event is from a scan. During a ring change, a scan may show a write that the new primaries
+    /// still lack.
     scanned: BTreeSet<Bytes>,
     is_scanning: bool,
     /// Whether a page of the last scan has said that it may be incomplete.
@@ -227,10 +228,6 @@ impl CopyState {
 
     pub fn clock(&self, key: &ObjectKey) -> Option<&Clock> {
         self.keys.get(key.key())?.clock()
-    }
-
-    pub fn is_from_scan(&self, key: &ObjectKey) -> bool {
-        self.scanned.contains(key.key())
     }
 
     fn apply(&mut self, event: Event) {

@@ -1,7 +1,7 @@
 //! Keeps late attempts of retried writes out of a page (R38). Only a replica can tell such an attempt from a concurrent write.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -10,11 +10,8 @@ use starling_core::object::Object;
 use starling_core::quorum::Level;
 use starling_proto::data::GetRequest;
 
-use super::in_time;
+use super::{FROZEN_PRIMARY_WAIT, in_time};
 use crate::services::coordinator::{Coordinator, Request};
-
-/// A frozen primary delays a step by this much at most.
-const PATIENCE: Duration = Duration::from_secs(1);
 
 impl Coordinator {
     /// Removes late attempts from `differing`, the merged objects whose replicas have disagreed. A key with a possibly
@@ -26,27 +23,14 @@ impl Coordinator {
         bucket: &BucketName,
         mut differing: Vec<(&Bytes, &mut Object)>,
     ) {
-        let has_siblings = bucket.properties().has_siblings();
-        differing.retain(|(_, object)| has_siblings && object.possibly_late_siblings().next().is_some());
-        self.read_with_repair(request, bucket, differing).await;
-    }
-
-    /// Reads each key with repair from all available primaries, and merges the result into its object. An object stays
-    /// as it is if its read fails, or has not ended within [`PATIENCE`].
-    pub(in crate::services::coordinator) async fn read_with_repair(
-        self: &Arc<Self>,
-        request: &Request,
-        bucket: &BucketName,
-        objects: Vec<(&Bytes, &mut Object)>,
-    ) {
+        let has_receipts = !bucket.properties().uses_paxos();
+        differing.retain(|(_, object)| has_receipts && object.possibly_late_siblings().next().is_some());
         let mut limit = None;
-        for (key, object) in objects {
+        for (key, object) in differing {
             let Ok(key) = ObjectKey::new(bucket.clone(), key.clone()) else { continue };
-            let primaries = request.ring.read().primaries_of(&key);
-            let available = primaries.iter().filter(|node| self.cluster.is_available(**node)).count();
-            let r = u8::try_from(available).map_or(Level::All, Level::Count);
+            let r = Level::Count(self.available_primaries(request, &key));
             let get = GetRequest { r, pr: r, wait_for_repair: true, ..GetRequest::new(key) };
-            let limit = *limit.get_or_insert_with(|| Instant::now() + PATIENCE);
+            let limit = *limit.get_or_insert_with(|| Instant::now() + FROZEN_PRIMARY_WAIT);
             match in_time(Some(limit), Arc::clone(self).read(request.clone(), get).boxed()).await {
                 Ok(found) => object.merge(&found.answer.object),
                 Err(_) if Instant::now() >= limit => return,

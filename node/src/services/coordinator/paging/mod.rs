@@ -17,7 +17,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use starling_core::completeness::WriteDefaults;
 use starling_core::ids::NodeId;
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::paging::{
     Action, Ask, Event, HintHolders, Outcome, PageClock, PageState, Patience, Plan, Purpose, Reach, Scope, StepMachine,
     Uncovered,
@@ -35,6 +35,8 @@ use crate::services::coordinator::{Coordinator, MAX_HEDGE_DELAY, Request};
 
 /// A node is slow after this time, in a step that asks all primaries anyway. Such steps have no usual duration.
 pub(super) const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
+/// The longest wait for a read of all available primaries, one of which may be frozen.
+pub(super) const FROZEN_PRIMARY_WAIT: Duration = Duration::from_secs(1);
 
 /// Makes the call of a step to one node.
 type Read<'a, 'f, T> = &'f (dyn Fn(ReplicaHandle<'a>, Ask, &Plan<'_>) -> BoxFuture<'a, Result<T, Failure>> + Sync + 'f);
@@ -107,6 +109,11 @@ impl Coordinator {
         let defaults =
             WriteDefaults { settings: &self.cluster.store.settings(), upgrade: self.cluster.quorum_upgrade() };
         Scope::of_bucket(ring, defaults, bucket, partitions, reach)
+    }
+
+    pub(super) fn available_primaries(&self, request: &Request, key: &ObjectKey) -> u8 {
+        let primaries = request.ring.read().primaries_of(key);
+        primaries.iter().map(|node| u8::from(self.cluster.is_available(*node))).sum()
     }
 
     /// Prepares another attempt at a step of a listing, a scan or a query.

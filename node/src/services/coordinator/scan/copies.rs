@@ -1,27 +1,27 @@
-//! Finds the records of a step that too few replicas hold. The feed's scan repairs these records before it shows them.
-//! Otherwise a consumer would keep a write that the cluster has lost with a single disk, because the feed has no event
-//! for that loss.
+//! Counts the primaries that hold each record of a step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use starling_core::clock::Clock;
+use starling_core::ids::NodeId;
 use starling_core::object::Object;
 
-/// For each key, the clock of each replica's copy.
+/// For each key, the clock of each primary's copy.
 #[derive(Default)]
-pub(super) struct Copies(BTreeMap<Bytes, Vec<Clock>>);
+pub(super) struct Copies(BTreeMap<Bytes, Vec<(NodeId, Clock)>>);
 
 impl Copies {
-    /// Adds the records or outlines of one replica.
-    pub fn add(&mut self, records: &[(Bytes, Object)]) {
+    /// Adds the records or outlines of one primary.
+    pub fn add(&mut self, primary: NodeId, records: &[(Bytes, Object)]) {
         for (key, object) in records {
-            self.0.entry(key.clone()).or_default().push(object.clock().clone());
+            self.0.entry(key.clone()).or_default().push((primary, object.clock().clone()));
         }
     }
 
-    /// How many replicas hold all writes of the object.
+    /// How many primaries hold all writes of the object.
     pub fn count(&self, key: &Bytes, object: &Object) -> usize {
-        self.0.get(key).into_iter().flatten().filter(|clock| clock.covers_all(object.clock())).count()
+        let holders = self.0.get(key).into_iter().flatten().filter(|(_, clock)| clock.covers_all(object.clock()));
+        holders.map(|(primary, _)| primary).collect::<BTreeSet<_>>().len()
     }
 }

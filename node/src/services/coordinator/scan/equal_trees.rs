@@ -38,14 +38,15 @@ pub(super) struct EqualTrees {
     last: Partition,
     /// The epoch of the comparison, and its last partition.
     compared: Option<(Epoch, Partition)>,
-    equal: BTreeSet<Partition>,
+    /// The partitions with equal trees, and their sums.
+    equal: BTreeMap<Partition, Sum>,
     /// The number of partitions in the next comparison.
     batch: usize,
 }
 
 impl EqualTrees {
     pub fn up_to(last: Partition) -> EqualTrees {
-        EqualTrees { last, compared: None, equal: BTreeSet::new(), batch: 1 }
+        EqualTrees { last, compared: None, equal: BTreeMap::new(), batch: 1 }
     }
 
     /// Whether this node's own records are the answer to a step without hints. Any failure means no.
@@ -75,7 +76,17 @@ impl EqualTrees {
             self.batch = (self.batch * GROWTH).min(MAX_BRANCHES);
             self.equal = node.equal_partitions(request, coverage.copies(), batch).await;
         }
-        self.equal.contains(&step.partition)
+        self.equal.contains_key(&step.partition)
+    }
+
+    /// Whether this node's tree is still the one that the peers have confirmed. If so, all primaries hold the records that
+    /// this node has read since the comparison. Any failure means no.
+    pub async fn is_unchanged(&self, node: &Coordinator, request: &Request, partition: Partition) -> bool {
+        let sum = node.cluster.store.read_in(request.ring.epoch(), move |store| {
+            let tree = store.tree(ReplicationClass::ANY)?;
+            if tree.is_changing(partition) { Ok(None) } else { tree.sum(Branch::root(partition)).map(Some) }
+        });
+        sum.await.ok().flatten().is_some_and(|sum| self.equal.get(&partition) == Some(&sum))
     }
 }
 
@@ -86,7 +97,7 @@ impl Coordinator {
         request: &Request,
         copies: ReplicaCount,
         mut partitions: Vec<Partition>,
-    ) -> BTreeSet<Partition> {
+    ) -> BTreeMap<Partition, Sum> {
         let (layout, own) = (request.ring.read(), self.cluster.id());
         partitions.retain(|partition| layout.primaries(*partition, copies).any(|primary| primary == own));
         let until = Instant::now() + SCAN_TIME.min(request.time_left() / 4);
@@ -100,7 +111,8 @@ impl Coordinator {
         }
         let compared = by_peer.into_iter().map(|(peer, roots)| self.differing_partitions(request, peer, roots));
         let differing: BTreeSet<Partition> = join_all(compared).await.into_iter().flatten().collect();
-        sums.iter().map(|root| root.branch.partition).filter(|partition| !differing.contains(partition)).collect()
+        let sums = sums.iter().map(|root| (root.branch.partition, root.sum));
+        sums.filter(|(partition, _)| !differing.contains(partition)).collect()
     }
 
     /// The partitions for which a peer does not promptly confirm these sums.

@@ -99,7 +99,7 @@ impl Merge {
     }
 }
 
-fn end_before(scanned: &mut Scanned, end: Bytes) {
+pub(super) fn end_before(scanned: &mut Scanned, end: Bytes) {
     if scanned.next.as_ref().is_none_or(|next| end < *next) {
         scanned.records.truncate(scanned.records.partition_point(|(key, _)| *key < end));
         (scanned.next, scanned.is_full) = (Some(end), false);

@@ -13,14 +13,15 @@
 //! A strict bucket is read with the primaries' votes instead (`votes.rs`). If it is sparse, or a member runs release 4, the
 //! steps above find its keys, and each key is then read like a get.
 //!
-//! A scan stores nothing itself, and so it needs no GC fence. The feed's scan repairs some keys with gets
-//! (`copies.rs`).
+//! A scan stores nothing itself, and so it needs no GC fence. The scans of the feed and of backups repair some keys with
+//! gets (`repair.rs`).
 
 mod copies;
 mod equal_trees;
 mod merge;
 mod page;
 mod read_ahead;
+mod repair;
 mod replicas;
 mod votes;
 
@@ -54,14 +55,7 @@ struct ScanRead<'a> {
     trees: EqualTrees,
     ahead: ReadAhead,
     votes: Votes,
-    reader: Reader,
-}
-
-/// The reader that a page of a scan is for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Reader {
-    Client,
-    Feed,
+    waits_for_repair: bool,
 }
 
 impl Coordinator {
@@ -69,26 +63,12 @@ impl Coordinator {
     ///
     /// # Errors
     /// [`RequestError::Incomplete`] if too few nodes answer, [`RequestError::Invalid`] for a partition that the ring lacks.
+    /// A scan that waits for repairs also has the errors of a get.
     pub async fn scan(self: Arc<Self>, request: Request, scan: ScanRequest) -> Result<ScanPage, RequestError> {
-        self.scan_for(Reader::Client, request, scan).await
-    }
-
-    /// Like [`Coordinator::scan`], but first repairs the keys whose state is on fewer replicas than a majority.
-    ///
-    /// # Errors
-    /// The same as for [`Coordinator::scan`].
-    pub async fn scan_for_feed(self: Arc<Self>, request: Request, scan: ScanRequest) -> Result<ScanPage, RequestError> {
-        self.scan_for(Reader::Feed, request, scan).await
-    }
-
-    async fn scan_for(
-        self: Arc<Self>,
-        reader: Reader,
-        request: Request,
-        scan: ScanRequest,
-    ) -> Result<ScanPage, RequestError> {
         self.check_served(&scan.bucket)?;
         let state = PageState::new(scan.options.allow_incomplete);
+        // A strict key shows only chosen states anyway.
+        let waits_for_repair = scan.options.wait_for_repair && !scan.bucket.properties().uses_paxos();
         let mut page = PageBuilder::new(scan, request.ring.read().partitions())?;
         let mut clock = page_clock(&request);
         let mut read = ScanRead {
@@ -99,7 +79,7 @@ impl Coordinator {
             trees: EqualTrees::up_to(page.last()),
             ahead: ReadAhead::up_to(page.last()),
             votes: Votes::default(),
-            reader,
+            waits_for_repair,
         };
         let mut has_advanced = false;
         while let Some(step) = page.next_step() {

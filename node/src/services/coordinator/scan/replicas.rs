@@ -14,10 +14,10 @@ use starling_core::token::Partition;
 use starling_proto::peer::{List, ListReply};
 use starling_storage::store::scans::{ScanStep, Scanned};
 
+use super::ScanRead;
 use super::copies::Copies;
 use super::merge::Merge;
 use super::read_ahead::MAX_KEYS_AHEAD;
-use super::{Reader, ScanRead};
 use crate::services::coordinator::paging::{StepError, StepReply};
 use crate::services::coordinator::{Coordinator, Request};
 
@@ -33,7 +33,7 @@ impl ScanRead<'_> {
             self.read_ahead(step, partitions).await;
         }
         if let Some(listed) = self.ahead.outlines(step) {
-            let copies = self.copies_of(step, listed.iter().map(|(_, reply)| reply.keys.as_slice()));
+            let copies = self.copies_of(step, listed.iter().map(|(node, reply)| (*node, reply.keys.as_slice())));
             let scanned = self.fetch_values(step, Merge::new(Scanned::default(), listed, step.values), copies).await?;
             self.admit_first(&scanned)?;
             return Ok(scanned);
@@ -68,7 +68,7 @@ impl ScanRead<'_> {
         let own_id = node.cluster.id();
         let hints = scope.hint_holders(&*node.cluster);
         // The trees are compared before the records are read, so the records are at least as new as the trees.
-        let is_equal = hints.is_empty() && self.trees.are_equal(node, &request, step, &scope.coverage).await;
+        let mut is_equal = hints.is_empty() && self.trees.are_equal(node, &request, step, &scope.coverage).await;
         let has_records = scope.coverage.is_primary(own_id, step.partition)
             || hints.values().any(|holders| holders.contains(&own_id));
         let mut own = None;
@@ -77,6 +77,10 @@ impl ScanRead<'_> {
             own = node.cluster.store.scan_in(request.ring.epoch(), step.clone()).await.ok();
         }
         own.iter().try_for_each(|own| self.admit_first(own))?;
+        if is_equal && self.waits_for_repair {
+            // A write that has arrived since the comparison may be on this node alone.
+            is_equal = self.trees.is_unchanged(node, &request, step.partition).await;
+        }
         let has_own = own.is_some();
         let own = own.unwrap_or_default();
         let list = List { partitions: vec![step.partition], ..list_of(&request, step, outlines_wanted(step, &own)) };
@@ -94,26 +98,33 @@ impl ScanRead<'_> {
         let replies = gathered.covered()?;
         let mut copies = None;
         if replies.iter().any(|(_, reply)| reply.is_some()) {
-            let held =
-                replies.iter().map(|(_, reply)| reply.as_ref().map_or(own.records.as_slice(), |reply| &reply.keys));
+            let held = replies
+                .iter()
+                .map(|(ask, reply)| (ask.node, reply.as_ref().map_or(own.records.as_slice(), |reply| &reply.keys)));
             copies = self.copies_of(step, held);
         }
         let listed = replies.into_iter().filter_map(|(ask, reply)| Some((ask.node, reply?)));
         Ok((Merge::new(own, listed.collect(), step.values), copies))
     }
 
-    /// None if the scan repairs nothing. A strict key shows only chosen states anyway.
-    fn copies_of<'r>(&self, step: &ScanStep, held: impl Iterator<Item = &'r [(Bytes, Object)]>) -> Option<Copies> {
-        if self.reader == Reader::Client || step.bucket.properties().uses_paxos() {
+    /// None if the scan repairs nothing.
+    fn copies_of<'r>(
+        &self,
+        step: &ScanStep,
+        held: impl Iterator<Item = (NodeId, &'r [(Bytes, Object)])>,
+    ) -> Option<Copies> {
+        if !self.waits_for_repair {
             return None;
         }
+        let layout = self.request.ring.read();
+        let primaries: Vec<NodeId> = layout.primaries(step.partition, layout.replicas_of(&step.bucket)).collect();
         let mut copies = Copies::default();
-        held.for_each(|records| copies.add(records));
+        held.filter(|(node, _)| primaries.contains(node)).for_each(|(node, records)| copies.add(node, records));
         Some(copies)
     }
 
     async fn fetch_values(
-        &self,
+        &mut self,
         step: &ScanStep,
         mut merge: Merge,
         copies: Option<Copies>,
@@ -131,16 +142,9 @@ impl ScanRead<'_> {
         let differing = records.filter(|(key, _)| differing.contains(*key)).collect();
         self.node.drop_late_attempts(&self.request, &step.bucket, differing).await;
         if let Some(copies) = copies {
-            self.repair_minority_states(step, &mut scanned, &copies).await;
+            self.repair_minority_states(step, &mut scanned, &copies).await?;
         }
         Ok(scanned)
-    }
-
-    async fn repair_minority_states(&self, step: &ScanStep, scanned: &mut Scanned, copies: &Copies) {
-        let replicas = self.request.ring.read().replicas_of(&step.bucket);
-        let mut records: Vec<_> = scanned.records.iter_mut().map(|(key, object)| (&*key, object)).collect();
-        records.retain(|(key, object)| copies.count(key, object) < usize::from(replicas.majority()));
-        self.node.read_with_repair(&self.request, &step.bucket, records).await;
     }
 
     /// Only the first record can exceed the bytes that the page has reserved.
