@@ -169,11 +169,11 @@ def test_answers_about_stored_data_fit_the_document(cluster: Cluster) -> None:
         feed["from"], events = page["cursor"], events + page["events"]
     assert {event["type"] for event in events} == {"reset", "change", "scanned"}
     bulk = {"query": {"bucket": "filled"}, "media_type": "application/json"}
-    ask(node, "POST /v1/get-many", 200, body={"keys": ["one", "siblings", "deleted", "absent", ""]}, **bulk)
+    ask(node, "POST /v1/get-many", 424, body={"keys": ["one", "siblings", "deleted", "absent", ""]}, **bulk)
     ask(
         node,
         "POST /v1/put-many",
-        200,
+        424,
         body={"writes": [{"key": "new", "value": "v", "ttl": "1h"}, {"key": ""}]},
         **bulk,
     )
@@ -338,7 +338,10 @@ def check(case: schemathesis.Case, response: schemathesis.Response) -> None:
     # Whether a bucket has a feed, or a key remembers an update, depends on earlier requests.
     if response.headers.get("x-starling-error") in (["feed_off"], ["unconfirmed"]):
         excluded += [checks.positive_data_acceptance, checks.negative_data_rejection]
-    # So does the verdict of a strict key.
+    # A key of a bulk request fails alone, for reasons that no schema has.
+    if response.status_code == 424:
+        excluded += [checks.positive_data_acceptance, checks.negative_data_rejection]
+    # The verdict of a strict key depends on earlier requests.
     if response.headers.get("x-starling-error") in (["out_of_bounds"], ["not_a_number"], ["lock_lost"], ["lock_held"]):
         excluded.append(checks.positive_data_acceptance)
     # And so do the indexes of a bucket, and the names of transactions.

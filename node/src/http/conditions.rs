@@ -70,6 +70,19 @@ impl Preconditions {
         self.need_a_read() || self.if_none_match.is_some()
     }
 
+    /// A date misses a second write within the same second, so it cannot protect a write. `If-Match` overrides the date.
+    ///
+    /// # Errors
+    ///
+    /// 400 if a date would decide.
+    pub fn refuse_date(&self) -> Result<(), HttpError> {
+        if self.if_unmodified_since.is_some() && self.if_match.is_none() {
+            let message = "If-Unmodified-Since cannot be exact, so a write refuses it: use If-Match with the ETag";
+            return Err(HttpError::invalid(message));
+        }
+        Ok(())
+    }
+
     /// Checks the conditions of a write. `present` is `None` if the key has no value.
     ///
     /// # Errors
@@ -89,12 +102,8 @@ impl Preconditions {
     ///
     /// # Errors
     ///
-    /// 400 for a date, for too many tags, and for an `If-None-Match` that can never match.
+    /// 400 for too many tags, and for an `If-None-Match` that can never match.
     pub fn exact(&self) -> Result<Option<Precondition>, HttpError> {
-        if self.if_unmodified_since.is_some() && self.if_match.is_none() {
-            let message = "If-Unmodified-Since cannot be exact, so strict keys refuse it: use If-Match with the ETag";
-            return Err(HttpError::invalid(message));
-        }
         let mut exact = Precondition::default();
         match &self.if_match {
             Some(Tags::Any) => exact.none_of.push(Version::ABSENT),

@@ -18,7 +18,7 @@ use crate::http::error::HttpError;
 use crate::http::headers::{single, value_of};
 use crate::http::target::Query;
 
-const CHECK: HeaderName = HeaderName::from_static("x-starling-check");
+pub const CHECK: HeaderName = HeaderName::from_static("x-starling-check");
 const BODY_CRC: HeaderName = HeaderName::from_static("x-starling-body-crc32");
 const MAX_ID_BYTES: usize = 64;
 /// Maximum number of names in a check. That is enough, because a request has at most 100 headers and only a few

@@ -225,6 +225,7 @@ impl<'a> HttpWrite<'a> {
     }
 
     async fn send(&self, api: &Api, who: &Authorized, value: Value) -> Answer {
+        self.preconditions.refuse_date()?;
         let verb = if value == Value::Tombstone { Verb::Delete } else { Verb::Put };
         let (level, timeout) = (self.parameters.w, self.parameters.timeout);
         let call = Call { verb, level, key: Some(&self.key), trace: api.trace(self.headers), timeout };

@@ -42,7 +42,7 @@ async fn a_wrong_write_fails_alone_and_a_wrong_request_writes_nothing() {
     let writes: Vec<&Value> = wrong.iter().map(|(write, _)| write).chain([&alice]).collect();
     for _ in 0..2 {
         let body = json!({ "writes": writes }).to_string();
-        let answer = http.send("POST", PUT_MANY, &[("Idempotency-Key", "order-17")], body).await.expect(200).json();
+        let answer = http.send("POST", PUT_MANY, &[("Idempotency-Key", "order-17")], body).await.expect(424).json();
         for (result, (_, advice)) in list(&answer["results"]).iter().zip(&wrong) {
             assert_eq!((&result["error"]["status"], &result["error"]["kind"]), (&json!(400), &json!("invalid")));
             assert!(result["error"]["message"].to_string().contains(advice), "{result}");
@@ -51,7 +51,7 @@ async fn a_wrong_write_fails_alone_and_a_wrong_request_writes_nothing() {
     }
 
     http.put("/buckets/carts/keys/zeros", vec![0; 3]).await.expect(204);
-    let read = post(GET_MANY, json!({ "keys": ["a", "", "zeros"] })).await.expect(200);
+    let read = post(GET_MANY, json!({ "keys": ["a", "", "zeros"] })).await.expect(424);
     assert_eq!((read.header("Cache-Control"), read.header("X-Content-Type-Options")), ("no-cache", "nosniff"));
     let results = &read.json()["results"];
     assert_eq!(results[0], json!({ "key": { "utf8": "a" }, "siblings": [], "context": null, "deleted": false }));
@@ -62,14 +62,43 @@ async fn a_wrong_write_fails_alone_and_a_wrong_request_writes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_status_shows_that_a_key_has_failed_unless_the_caller_reads_each_result() {
+    let mut cluster = Cluster::start_with_flags(2, &PATIENT_NODES).await;
+    let http = cluster.http(1);
+    let absent = r#"{"writes":[{"key":"alice","value":"figs","condition":"absent"}]}"#;
+    for error in [Value::Null, json!("condition_not_met")] {
+        let answer = http.send("POST", PUT_MANY, &[], absent).await.expect(200).json();
+        assert_eq!(answer["results"][0]["error"]["kind"], error);
+    }
+    for key in ["a", "b", "c"] {
+        http.put(&format!("/buckets/carts/keys/{key}"), vec![b'v'; 3 << 20]).await.expect(204);
+    }
+    let full = http.send("POST", GET_MANY, &[], r#"{"keys":["a","b","c"]}"#).await;
+    assert_eq!(full.status, 424, "the last key has no result");
+
+    cluster.kill(2);
+    let http = cluster.http(1);
+    let writes = r#"{"writes":[{"key":"bob","value":"figs"}]}"#;
+    for (path, body) in [(PUT_MANY, writes), (GET_MANY, r#"{"keys":["alice"]}"#)] {
+        let failed = http.send("POST", path, &[], body).await.expect_saying(424, "return_errors=true");
+        assert_eq!(failed.header("X-Starling-Error"), "keys_failed");
+        let returned = http.send("POST", &format!("{path}&return_errors=true"), &[], body).await.expect(200);
+        let of_client = http.send("POST", path, &[("X-Starling-Check", "id 00000000")], body).await.expect(200);
+        for answer in [failed, returned, of_client] {
+            assert_eq!(answer.json()["results"][0]["error"]["status"], 503);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_bulk_request_is_counted_with_its_level_and_with_the_outcome_of_a_failed_key() {
     let mut cluster = Cluster::start(2).await;
     let carts = cluster.client().await.bucket("carts").unwrap();
     cluster.kill(2);
     let http = cluster.http(1);
     let writes = json!({ "writes": [{ "key": "alice", "value": "figs" }] }).to_string();
-    http.send("POST", &format!("{PUT_MANY}&w=all&sloppy=true"), &[], writes).await.expect(200);
-    http.send("POST", &format!("{GET_MANY}&r=all"), &[], r#"{"keys":["alice"]}"#).await.expect(200);
+    http.send("POST", &format!("{PUT_MANY}&w=all&sloppy=true"), &[], writes).await.expect(424);
+    http.send("POST", &format!("{GET_MANY}&r=all"), &[], r#"{"keys":["alice"]}"#).await.expect(424);
     drop(carts.get_many((0..20).map(|key| key.to_string())).each(|get| get.r(level("all"))).await);
     for labels in [
         r#"outcome="outcome_unknown",protocol="http",verb="put_many""#,

@@ -34,7 +34,7 @@ async fn a_write_whose_condition_fails_changes_nothing() {
     let first = http.get(ALICE).await.expect(200);
     put_if("If-None-Match", "*", "no").await.expect_saying(412, "Nothing was written");
     put_if("If-None-Match", first.header("ETag"), "no").await.expect(412);
-    put_if("If-Unmodified-Since", LONG_AGO, "no").await.expect(412);
+    http.send("GET", ALICE, &[("If-Unmodified-Since", LONG_AGO)], "").await.expect(412);
     put_if("If-Match", first.header("ETag"), "milk").await.expect(204);
     put_if("If-Match", first.header("ETag"), "no").await.expect(412);
     put_if("X-Riak-If-Not-Modified", first.header(VCLOCK), "no").await.expect(409);
@@ -43,10 +43,21 @@ async fn a_write_whose_condition_fails_changes_nothing() {
 
     let second = http.get(ALICE).await.expect(200);
     assert_eq!(second.text(), "milk");
-    let third = put_if("X-Riak-If-Not-Modified", second.header(VCLOCK), "nuts").await.expect(204);
-    let since = http.get(ALICE).await.expect(200);
-    let unmodified = [("If-Unmodified-Since", since.header("Last-Modified")), (VCLOCK, third.header(VCLOCK))];
-    http.send("PUT", ALICE, &unmodified, "oats").await.expect(204);
+    put_if("X-Riak-If-Not-Modified", second.header(VCLOCK), "nuts").await.expect(204);
+    assert_eq!(http.get(ALICE).await.expect(200).text(), "nuts");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_refuses_a_date_as_its_condition() {
+    let cluster = Cluster::start_with_flags(1, &PATIENT_NODES).await;
+    let http = cluster.http(1);
+    http.put(ALICE, "figs").await.expect(204);
+    let read = http.get(ALICE).await.expect(200);
+    let date = ("If-Unmodified-Since", read.header("Last-Modified"));
+    for method in ["PUT", "DELETE"] {
+        http.send(method, ALICE, &[date], "").await.expect_saying(400, "use If-Match");
+    }
+    http.send("PUT", ALICE, &[date, ("If-Match", read.header("ETag"))], "oats").await.expect(204);
     assert_eq!(http.get(ALICE).await.expect(200).text(), "oats");
 }
 

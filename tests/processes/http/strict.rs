@@ -90,7 +90,7 @@ async fn an_empty_context_or_a_misplaced_condition_overwrites_nothing() {
         http.send(method, FIGS, &[(VCLOCK, "")], "").await.expect_saying(400, "the context is empty");
     }
     let many = http.send("POST", PUT_MANY, &[], r#"{"writes":[{"key":"figs","value":"4","context":""}]}"#).await;
-    assert_eq!(many.expect(200).json()["results"][0]["error"]["status"], 400);
+    assert_eq!(many.expect(424).json()["results"][0]["error"]["status"], 400);
     let writes = r#"{"writes":[{"key":"figs","value":"4"}]}"#;
     http.send("POST", PUT_MANY, &[("If-None-Match", "*")], writes).await.expect_saying(400, "each write");
     assert_eq!(http.get(FIGS).await.expect(200).text(), "3");

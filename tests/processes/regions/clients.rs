@@ -88,7 +88,7 @@ async fn each_kind_of_write_reports_a_missing_region_and_is_durable_in_its_own()
     for reply in [delete, update, counted] {
         assert_eq!(reply.expect(503).header("X-Starling-Error"), "regions_not_met");
     }
-    assert_eq!(bulk.expect(200).json()["results"][0]["error"]["kind"], "regions_not_met");
+    assert_eq!(bulk.expect(424).json()["results"][0]["error"]["kind"], "regions_not_met");
     assert_eq!(put.unwrap_err().code(), Some("regions_not_met"));
     assert!(many.into_iter().all(|put| put.unwrap_err().to_string().contains("too few regions")));
     let increment = increment.unwrap_err();

@@ -1,13 +1,15 @@
 //! Many keys of one bucket in one request, as JSON: `/v1/scan`, `/v1/range`, `/v1/query`, `/v1/get-many` and `/v1/put-many`.
 //!
 //! The bucket is a parameter, as in `/v1/object`, because proxies normalise paths. In a bulk read or write, whatever
-//! concerns only one key is reported in that key's result, and an error status means that the whole request has failed.
+//! concerns only one key is reported in that key's result. The status is then 424 ([`reporting`]). Any other error status
+//! means that the whole request has failed.
 
 mod input;
 mod output;
 mod query;
 mod range;
 mod read;
+mod reporting;
 mod scan;
 mod write;
 

@@ -93,6 +93,11 @@ impl<T> KeyResult<T> {
             Err(error) => KeyResult { key, success: None, outcome: error.outcome(), error: Some(error.into_fields()) },
         }
     }
+
+    /// A failed condition is an answer too.
+    pub fn is_answered(&self) -> bool {
+        self.error.is_none() || self.outcome == Outcome::ConditionNotMet
+    }
 }
 
 impl Entry {

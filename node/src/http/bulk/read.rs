@@ -13,7 +13,8 @@ use starling_proto::data::{GetRequest, RequestError};
 
 use crate::http::bulk::any_key_of;
 use crate::http::bulk::input::{items_of, receive};
-use crate::http::bulk::output::{Fetched, KeyResult, Results, respond};
+use crate::http::bulk::output::{Fetched, KeyResult, Results};
+use crate::http::bulk::reporting::Reporting;
 use crate::http::call::Call;
 use crate::http::error::HttpError;
 use crate::http::parameters::Parameters;
@@ -23,8 +24,8 @@ use crate::services::coordinator::Request;
 use crate::services::coordinator::get::Found;
 use crate::support::telemetry::labels::Verb;
 
-const PARAMETERS: [&str; 9] =
-    ["bucket", "type", "r", "pr", "sloppy", "node_confirms", "notfound_ok", "basic_quorum", "timeout"];
+const PARAMETERS: [&str; 10] =
+    ["bucket", "type", "r", "pr", "sloppy", "node_confirms", "notfound_ok", "basic_quorum", "timeout", "return_errors"];
 const EXAMPLE: &str = r#"{"keys":["alice",{"base64":"/w=="}]}"#;
 
 #[derive(Deserialize)]
@@ -38,14 +39,16 @@ pub async fn get_many(State(api): State<Arc<Api>>, request: extract::Request) ->
     let mut query = Query::of(&head.uri);
     query.allow_only(&PARAMETERS)?;
     let bucket = query.bucket()?;
+    let reporting = Reporting::of(&mut query, &head.headers)?;
     let parameters = Parameters::of(query, &bucket)?;
     let (Reads { keys }, _share) = receive(&api, body, |json| parse_body::<Reads>(json, EXAMPLE)).await?;
     let names: Vec<Bytes> = items_of(keys)?.into_iter().map(|key| key.0).collect();
+    let asked = names.len();
     let trace = api.trace(&head.headers);
     let call = Call { verb: Verb::GetMany, level: parameters.r, key: None, trace, timeout: parameters.timeout };
     let work = async |request| {
         let results = read(&api, request, &bucket, names, &parameters).await?;
-        Ok(((respond(&api, &results)?, results.outcome()), Vec::new()))
+        Ok(((reporting.respond(&api, &results, asked)?, results.outcome()), Vec::new()))
     };
     api.call_with_outcome(call, work, |(_, outcome)| *outcome).await.map(|(response, _)| response)
 }

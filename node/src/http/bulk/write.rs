@@ -20,7 +20,8 @@ use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError, Ttl};
 use crate::http::attempt::Attempt;
 use crate::http::bulk::any_key_of;
 use crate::http::bulk::input::{items_of, receive};
-use crate::http::bulk::output::{KeyResult, Results, context_text, respond};
+use crate::http::bulk::output::{KeyResult, Results, context_text};
+use crate::http::bulk::reporting::Reporting;
 use crate::http::call::Call;
 use crate::http::conditions::has_strict_condition;
 use crate::http::error::HttpError;
@@ -32,8 +33,21 @@ use crate::http::{Answer, Api};
 use crate::services::coordinator::{Request, without_read_results};
 use crate::support::telemetry::labels::{Outcome, Verb};
 
-const PARAMETERS: [&str; 12] =
-    ["bucket", "type", "w", "pw", "sloppy", "dw", "r", "rw", "regions", "node_confirms", "ttl", "timeout"];
+const PARAMETERS: [&str; 13] = [
+    "bucket",
+    "type",
+    "w",
+    "pw",
+    "sloppy",
+    "dw",
+    "r",
+    "rw",
+    "regions",
+    "node_confirms",
+    "ttl",
+    "timeout",
+    "return_errors",
+];
 const EXAMPLE: &str = r#"{"writes":[{"key":"alice","value":"figs"},{"key":"bob","delete":true}]}. A write may also have context, condition, ttl and idempotency_key, which are strings, and metadata"#;
 
 #[derive(Deserialize)]
@@ -98,6 +112,7 @@ pub async fn put_many(
     let mut query = Query::of(&head.uri);
     query.allow_only(&PARAMETERS)?;
     let bucket = query.bucket()?;
+    let reporting = Reporting::of(&mut query, &head.headers)?;
     let parameters = Parameters::of(query, &bucket)?;
     let (Writes { writes }, _share) = receive(&api, body, |json| parse_body::<Writes>(json, EXAMPLE)).await?;
     let writes = items_of(writes)?;
@@ -116,9 +131,11 @@ pub async fn put_many(
     let call = Call { verb: Verb::PutMany, level: parameters.w, key: None, trace, timeout: parameters.timeout };
     let may_read = api.node.security.may_read(&who.caller, &bucket);
     let bulk = BulkWrite { api: &api, who, bucket, parameters, attempt, may_read };
+    let asked = writes.len();
     let work = async |request| Ok((bulk.write(request, writes).await?, Vec::new()));
     let results = api.call_with_outcome(call, work, Results::outcome).await;
-    let answer = results.and_then(|results| respond(&api, &results).map_err(|_overloaded| results_dropped()));
+    let answer =
+        results.and_then(|results| reporting.respond(&api, &results, asked).map_err(|_overloaded| results_dropped()));
     answer.map_err(|error| with_retry_advice(error, attempt.id))
 }
 
