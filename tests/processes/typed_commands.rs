@@ -73,6 +73,17 @@ async fn a_pipe_gets_only_the_value() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pipe_gets_siblings_only_on_request() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    cli.json(0, "put carts alice figs");
+    cli.json(0, "put carts alice milk");
+    assert_eq!(cli.text(1, "get carts alice"), "");
+    cli.hints("get carts alice", "`--explain` or `-o json`").await;
+    let explained = cli.text(0, "get carts alice --explain");
+    assert!(explained.contains("figs") && explained.contains("milk"), "{explained}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn counters_sets_and_maps_are_changed_read_and_deleted() {
     let (_cluster, cli) = Cli::with_nodes(1).await;
     assert_eq!(cli.text(0, "counters add views home --ttl 1h"), "1\n");

@@ -33,8 +33,9 @@ Examples:
   starling get views home --type counters  as `starling counters get`
   starling get carts alice -o json | jq -r .context
 
-A file or a pipe gets a single value as it is, and text ends with a line break. The context is for `starling put --context`, \
-which replaces exactly what was read. It is shown with siblings, with --explain, and in JSON.";
+A file or a pipe gets a single value as it is, and text ends with a line break. To give it several siblings, pass --explain \
+or `-o json`. The context is for `starling put --context`, which replaces exactly what was read. It is shown with \
+siblings, with --explain, and in JSON.";
 
 /// Read a key: its value, or all its siblings
 #[derive(Debug, Args)]
@@ -92,11 +93,9 @@ pub async fn run(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, 
     } else if !(is_found || out.is_json() || args.explain || args.trace) {
         out.note(report.not_found());
     } else if is_raw {
-        out.raw(only_value(&key, &fetched)?)?;
-    } else if let [only] = report.siblings.as_slice()
-        && !(out.is_json() || args.explain || args.trace || io::stdout().is_terminal())
-    {
-        print_for_program(only, out)?;
+        out.raw(&only_sibling(&key, fetched.siblings())?.value)?;
+    } else if !(out.is_json() || args.explain || args.trace || io::stdout().is_terminal()) {
+        print_for_program(only_sibling(&key, &report.siblings)?, out)?;
     } else {
         out.print(&Traced { report, trace })?;
     }
@@ -136,13 +135,16 @@ fn print_for_program(sibling: &Sibling, out: &Out) -> Result<(), Failure> {
     Ok(())
 }
 
-fn only_value<'a>(key: &ObjectKey, fetched: &'a Fetched) -> Result<&'a [u8], Failure> {
-    match fetched.siblings() {
-        [only] => Ok(&only.value),
+/// A program would take a list of siblings for the value.
+fn only_sibling<'a, T>(key: &ObjectKey, siblings: &'a [T]) -> Result<&'a T, Failure> {
+    match siblings {
+        [only] => Ok(only),
         several => {
             let siblings = plural(several.len(), "sibling");
-            Err(Failure::failed(format!("the key has {siblings}, and --raw prints only a single value"))
-                .hint(format!("`starling get` without --raw shows them; {}", how_to_resolve(key))))
+            Err(Failure::failed(format!(
+                "the key has {siblings}, but --raw, a pipe and a file take only a single value"
+            ))
+            .hint(format!("`--explain` or `-o json` shows them all; {}", how_to_resolve(key))))
         }
     }
 }

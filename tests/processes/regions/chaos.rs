@@ -29,7 +29,7 @@ async fn local_regions_stay_linked_and_delayed_after_a_region_restarts() {
         let put = || carts.put(key, "apples").regions(2).into_future();
         retry_until(began + Duration::from_secs(60), put).await.unwrap();
         assert!(began.elapsed() >= Duration::from_millis(80), "a slow machine only adds to the round trip");
-        assert!(starling.run(&["get", "carts", key, "--node", &eu]).text().contains("apples"));
+        assert!(starling.run(&["get", "carts", key, "--node", &eu, "-o", "json"]).text().contains("apples"));
     }
 
     assert_eq!(list(&local.run(&["down", "-o", "json"]).json()["nodes"]).len(), 2);
