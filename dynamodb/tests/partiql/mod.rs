@@ -107,6 +107,9 @@ fn forms_that_look_like_sql_are_found_and_each_has_another_spelling() {
         (r#"NOT x IN ['a', "b"]"#, r#"NOT "x-y" IN ['a', 'b']"#),
         (r#"begins_with(x, "p")"#, r#"7 < "p""#),
         ("pets.x <> 1", "pets['x'] <> other.x"),
+        ("x IS NOT NULL", "x IS NOT NULL AND x IS NOT MISSING"),
+        ("(x.a IS NULL OR x.b IS MISSING)", "(x.a IS NULL OR x.a IS MISSING)"),
+        ("NOT x IS NULL", "NOT attribute_type(x, 'NULL')"),
     ] {
         let delete = |condition| format!("DELETE FROM pets WHERE p = 1 AND s = 2 AND {condition}");
         assert!(check(&delete(lookalike)).is_err(), "{lookalike}");
