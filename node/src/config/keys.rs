@@ -193,7 +193,7 @@ pub const KEYS: &[Key] = &[
         ),
     key("anti_entropy_interval", "10s", "The pause between two comparisons of replicas"),
     key("reap_after", "1h", "The minimum age of a tombstone before tombstone GC starts for it")
-        .with_details("A request that is retried later than this may bring back what it wrote"),
+        .with_details("A later retry fails with `request_forgotten`. With an undated id of your own, it is a new write"),
     key(
         "expiry_margin",
         "1day",
