@@ -113,8 +113,8 @@ pub struct Witness {
     confirmed_drops: BTreeMap<(usize, ObjectKey), Clock>,
     /// The key prefixes of the tables that some node has stored as purged.
     purged_tables: BTreeSet<Bytes>,
-    /// When each node last removed a record or lost its disk.
-    last_removals: BTreeMap<usize, SimTime>,
+    /// When each node last removed its record of a key, or lost that record with its disk.
+    last_removals: BTreeMap<(usize, ObjectKey), SimTime>,
     last_disk_loss: Option<SimTime>,
     node_indexes: BTreeMap<NodeId, usize>,
     identities: Vec<Identity>,
@@ -370,7 +370,6 @@ impl Witness {
 
     /// Remembers the contents of a disk that is about to be lost.
     fn disk_lost(&mut self, host: HostId) -> LostDisks {
-        self.last_removals.insert(host.0, time::now());
         self.last_disk_loss = Some(time::now());
         self.strict.disk_lost(host);
         let disk = &self.disks[host.0];
@@ -378,6 +377,7 @@ impl Witness {
         for record in disk.records() {
             self.ledger().disk_lost(self.public_id(host.0), &record.place.key, record.object.clock());
             self.timeline.copy_dropped(&record.place.key, time::now());
+            self.last_removals.insert((host.0, record.place.key.clone()), time::now());
             clocks.entry(record.place.key.clone()).or_default().merge(record.object.clock());
         }
         LostDisks { at: time::now(), clocks }
@@ -416,14 +416,15 @@ impl Witness {
     }
 
     fn check_change(&mut self, host: HostId, key: &ObjectKey, before: Option<&HeldRecord>, after: Option<&HeldRecord>) {
+        let removal = before.map(|_| ((host.0, key.clone()), time::now()));
         match (before, after) {
             // Replicas drop these records on their own, and confirm hints without storing them.
-            _ if self.is_purged(key) => self.last_removals.extend(before.map(|_| (host.0, time::now()))),
+            _ if self.is_purged(key) => self.last_removals.extend(removal),
             (Some(before), Some(after)) if !self.was_replaced(host, key, before, after) => {
                 self.check_record(host, key, Some(before), after);
             }
             (before, after) => {
-                self.last_removals.extend(before.map(|_| (host.0, time::now())));
+                self.last_removals.extend(removal);
                 match before {
                     Some(before) if self.epoch_of_gc(host, before).is_some() => {
                         self.check_removed_tombstone(host, key, before)
@@ -436,6 +437,10 @@ impl Witness {
                 }
             }
         }
+    }
+
+    fn has_removed_since(&self, index: usize, key: &ObjectKey, since: SimTime) -> bool {
+        self.last_removals.get(&(index, key.clone())).is_some_and(|at| *at >= since)
     }
 
     /// Whether a batch has deleted a record and then stored a new one under the same key.

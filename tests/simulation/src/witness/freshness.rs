@@ -88,12 +88,12 @@ impl Witness {
         }
     }
 
-    /// Checks that `answer` covers the copies of a quorum among `nodes`. A node that has since removed a record or lost
+    /// Checks that `answer` covers the copies of a quorum among `nodes`. A node that has since removed the record or lost
     /// its disk may have answered with less than it held.
     pub(super) fn check_fresh(&mut self, read: &PendingRead, nodes: &BTreeSet<NodeId>, answer: &Clock) {
         self.count_check(Invariant::QuorumMet);
         let is_missed = |index: &usize| {
-            let has_removed = self.last_removals.get(index).is_some_and(|at| *at >= read.sent);
+            let has_removed = self.has_removed_since(*index, &read.quorum.key, read.sent);
             !has_removed && !answer.covers_all(&read.held[index])
         };
         let missed = self.nodes(&read.held.keys().copied().filter(is_missed).collect::<Vec<usize>>());

@@ -34,7 +34,7 @@ use window::{Position, Window};
 const ROUNDING: Duration = Duration::from_millis(2);
 
 const REMOVED_ENTRY: Excuse = Excuse(
-    "missing index entry: its node has removed a record or lost its disk meanwhile",
+    "missing index entry: its node has removed the record or lost its disk meanwhile",
     Ceiling { percent: 10, times: 5 },
 );
 
@@ -104,7 +104,6 @@ impl Witness {
 
     /// A node must send the entries of each record that has not changed during the call.
     fn check_sent_entries(&mut self, host: HostId, span: &Span, before: &BucketState, page: &EntryPage) {
-        let has_removal = self.last_removals.get(&host.0).is_some_and(|at| *at >= before.sent);
         let last = page.entries.last().filter(|_| page.has_more);
         let is_covered = |entry: &Bytes| {
             span.from <= *entry
@@ -114,6 +113,7 @@ impl Witness {
         for (key, copies) in &before.copies {
             let now = self.disk(host).record(key).map(|record| &record.object);
             let Some(object) = copies.get(&host.0).filter(|object| now == Some(*object)) else { continue };
+            let has_removal = self.has_removed_since(host.0, key, before.sent);
             for tag in tags::indexed(object) {
                 let entry = tags::term(tag).entry(key.key());
                 // A read of the index on `$group` covers none of these entries.

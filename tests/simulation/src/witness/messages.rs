@@ -364,8 +364,7 @@ impl Witness {
         }
         let has_handed_off = |index: usize| {
             let dropped = self.confirmed_drops.get(&(index, key.clone()));
-            dropped.is_some_and(|dropped| dropped.covers_all(&reply.clock))
-                && self.last_removals.get(&index).is_some_and(|at| *at >= sent)
+            dropped.is_some_and(|dropped| dropped.covers_all(&reply.clock)) && self.has_removed_since(index, key, sent)
         };
         let holds =
             |index: &usize| self.disks[*index].has_covered_since(sent, key, &reply.clock) || has_handed_off(*index);
