@@ -116,6 +116,8 @@ pub struct Witness {
     /// When each node last removed its record of a key, or lost that record with its disk.
     last_removals: BTreeMap<(usize, ObjectKey), SimTime>,
     last_disk_loss: Option<SimTime>,
+    /// When a disk with a record of the key was last lost.
+    last_lost_copies: BTreeMap<ObjectKey, SimTime>,
     node_indexes: BTreeMap<NodeId, usize>,
     identities: Vec<Identity>,
     ledger: Arc<Mutex<Ledger>>,
@@ -197,6 +199,7 @@ impl Witness {
             purged_tables: BTreeSet::new(),
             last_removals: BTreeMap::new(),
             last_disk_loss: None,
+            last_lost_copies: BTreeMap::new(),
             node_indexes: identities.iter().enumerate().map(|(index, identity)| (identity.node, index)).collect(),
             identities: identities.to_vec(),
             ledger,
@@ -376,6 +379,7 @@ impl Witness {
         let mut clocks = disk.lost_clocks();
         for record in disk.records() {
             self.ledger().disk_lost(self.public_id(host.0), &record.place.key, record.object.clock());
+            self.last_lost_copies.insert(record.place.key.clone(), time::now());
             self.timeline.copy_dropped(&record.place.key, time::now());
             self.last_removals.insert((host.0, record.place.key.clone()), time::now());
             clocks.entry(record.place.key.clone()).or_default().merge(record.object.clock());

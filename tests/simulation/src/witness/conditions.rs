@@ -51,7 +51,7 @@ impl Witness {
         let key = &quorum.key;
         let Some(write) = self.conditional_writes.get(&request) else { return };
         let is_judged = self.needs_majority(quorum) && self.fixed_kind(key) == Some(ValueKind::Siblings);
-        if !is_judged || self.last_disk_loss.is_some() || self.times_applied(key, request) > 1 {
+        if !is_judged || self.last_lost_copies.contains_key(key) || self.times_applied(key, request) > 1 {
             return;
         }
         let others: BTreeSet<NodeId> =
