@@ -22,7 +22,7 @@ use crate::names;
 use crate::workload::{self, MAJORITY};
 
 const LOST_DISK: Excuse =
-    Excuse("missing match: a node has lost its disk during the page", Ceiling { percent: 10, times: 5 });
+    Excuse("missing match: a disk with its key was lost during the page", Ceiling { percent: 10, times: 5 });
 const NEW_MODE: Excuse =
     Excuse("missing match: the sibling mode of its bucket has changed", Ceiling { percent: 10, times: 10 });
 const RETRIED: Excuse = Excuse(
@@ -133,7 +133,7 @@ impl Witness {
 
     fn excuse_of_missing(&self, key: &ObjectKey, value: &Sibling, sent: SimTime) -> Option<Excuse> {
         let excuses = [
-            (LOST_DISK, self.last_disk_loss >= Some(sent)),
+            (LOST_DISK, self.last_lost_copies.get(key).is_some_and(|at| *at >= sent)),
             (NEW_MODE, self.fixed_kind(key).is_none()),
             (RETRIED, self.times_applied(key, value.request) > 1),
         ];
