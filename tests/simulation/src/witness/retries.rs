@@ -92,8 +92,11 @@ impl Witness {
         if !attempts.are_late {
             return;
         }
-        let has_lost_disk = self.last_disk_loss.is_some_and(|at| Some(at.wall()) >= minted.request.date());
-        let has_wrong_clock = !self.clock_errors.max_skew.is_zero() && self.has_removed(key, minted.request);
+        let is_removed = self.has_removed(key, minted.request);
+        // After tombstone GC, a disk without a record of the key still knows which retries it has to refuse.
+        let last_loss = if is_removed { self.last_disk_loss } else { self.last_lost_copies.get(key).copied() };
+        let has_lost_disk = last_loss.is_some_and(|at| Some(at.wall()) >= minted.request.date());
+        let has_wrong_clock = !self.clock_errors.max_skew.is_zero() && is_removed;
         if LOST_ATTEMPT.count_if(has_lost_disk) || SLOW_CLOCK.count_if(has_wrong_clock) {
             return;
         }
