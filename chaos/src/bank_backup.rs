@@ -72,6 +72,7 @@ impl BankBackup {
             relative_at: None,
             choice: PointChoice::Whole,
             allows_partial: false,
+            allows_missing_names: false,
             trusts_majority: false,
             buckets: Some([self.name.clone()].into()),
             prefix: Default::default(),

@@ -23,7 +23,7 @@ use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 
 pub use self::access::RestoredUsers;
-use self::access::SavedAccess;
+pub(crate) use self::access::{Removals, SavedAccess};
 pub(crate) use self::bucket::{Destination, Resets, SavedBucket};
 pub(crate) use self::indexes::{SavedIndexes, read_indexes};
 pub(crate) use self::table::{SavedTable, TableIndex, describe_table, elements};
@@ -73,16 +73,8 @@ impl Definitions {
         self.buckets.get(bucket)
     }
 
-    /// Adds the users and roles that the cluster lacks. With `replaces`, also resets those that it has, except the caller's own.
-    /// Never removes any. Several workers may call this at once.
-    ///
-    /// # Errors
-    /// The cluster has failed or is open, or the user lacks the permission `admin`.
-    pub async fn restore_users(&self, control: &ControlClient, replaces: bool) -> Result<RestoredUsers, BackupError> {
-        match &self.access {
-            Some(access) => access.restore(control, replaces).await,
-            None => Ok(RestoredUsers::default()),
-        }
+    pub(crate) fn access(&self) -> Option<&SavedAccess> {
+        self.access.as_ref()
     }
 }
 

@@ -79,6 +79,19 @@ pub enum BackupError {
          keys and the other keys, pass `--allow-partial`"
     )]
     Split(#[from] crate::Split),
+    #[error(
+        "the backup lacks the names of transactions, so this cluster would apply a restored transaction again if a client \
+         repeats it. Names can be in use until {}. If no client repeats a transaction from before the restore, pass \
+         `--allow-missing-names`",
+        utc(*until)
+    )]
+    NamesNotSaved { until: WallTime },
+    #[error(
+        "the node's release cannot restore the names of transactions, so this cluster would apply a restored transaction \
+         again if a client repeats it: upgrade the nodes. If no client repeats a transaction from before the restore, pass \
+         `--allow-missing-names`"
+    )]
+    NamesUnsupported,
     #[error("the backup has no bucket {0} at that time: `starling backup list` shows its buckets")]
     NoBucket(BucketName),
     #[error(
@@ -93,7 +106,7 @@ pub enum BackupError {
     PrunedTable { table: BucketName, closed: String },
     #[error(
         "at that time the backup lacks {count} partitions, from {first} on: let the other workers finish their backups, or \
-         restore only some partitions with `--partitions`"
+         restore only some partitions with `--partitions` and `--check-own-partitions`"
     )]
     Uncovered { first: u16, count: usize },
     #[error(

@@ -54,7 +54,7 @@ pub use self::progress::{Progress, ProgressReport};
 pub use self::prune::{PruneOutcome, Pruned, prune};
 pub use self::restore::{
     Counts, MissingIndex, PointChoice, Restore, RestoreOptions, Split, TablePlan, Unfinished, Wholeness,
-    expire_together,
+    expire_together, is_marked,
 };
 pub use self::saved_value::SavedValue;
 pub use self::target::Target;

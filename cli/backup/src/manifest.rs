@@ -62,6 +62,7 @@ pub(crate) struct Manifest {
     pub earlier_tables: TableHistory,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole: Option<Whole>,
+    /// None if the last cut could not read the names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transaction_names: Option<NamesPart>,
 }
@@ -69,7 +70,7 @@ pub(crate) struct Manifest {
 /// The names of transactions that a point has saved. Only a point with a new cut reads them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NamesPart {
-    /// Where the feed of the names continues.
+    /// Where the feed of the names continues. Empty if the names were scanned without their feed.
     pub cursor: String,
     /// The names that earlier points of the generation may lack.
     pub files: Vec<DataFile>,

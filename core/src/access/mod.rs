@@ -128,6 +128,11 @@ impl Access {
         self.users.was_removed(user)
     }
 
+    /// The users that were removed, and not added again.
+    pub fn removed_users(&self) -> impl Iterator<Item = &UserName> {
+        self.users.removed()
+    }
+
     /// None if the user has no password, or if different passwords were set concurrently.
     pub fn password_hash(&self, user: &UserName) -> Option<&Secret> {
         let mut concurrent = self.users.get(user)?.password.values();

@@ -61,6 +61,10 @@ impl<N: Ord + Clone, T: Merge + Clone> Roster<N, T> {
         self.0.get(name).is_some_and(|entry| entry.state.is_none())
     }
 
+    pub(super) fn removed(&self) -> impl Iterator<Item = &N> {
+        self.0.iter().filter(|(_, entry)| entry.state.is_none()).map(|(name, _)| name)
+    }
+
     /// The names that are present.
     pub(super) fn names(&self) -> impl Iterator<Item = &N> {
         self.0.iter().filter(|(_, entry)| entry.state.is_some()).map(|(name, _)| name)

@@ -41,6 +41,7 @@ use starling_proto::control::{
 };
 use starling_proto::cut::Opening;
 use starling_proto::data::RequestError;
+use starling_proto::hello::Features;
 use starling_proto::problems::NodeProblem;
 use starling_proto::region::{
     Directions, Heartbeat, MarkOptions, Packed, RegionError, RegionsStatus, Shipment, TailPage, TailRequest, UploadId,
@@ -292,6 +293,11 @@ impl ControlService for Control {
         self.node.coordinator.has_run_transactions(&self.request()?, &buckets).await.map_err(unavailable)
     }
 
+    async fn shows_names(self) -> bool {
+        // Each build with this feature also shows the names.
+        self.node.cluster.all_members_have(Features::NAMES_PER_USER)
+    }
+
     async fn restore_names(self, names: Vec<SavedName>) -> Result<(), ControlError> {
         let restored = self.node.transactions.restore_names(&self.request()?, &names).await;
         restored.map_err(|error| match error {
@@ -433,11 +439,15 @@ impl ControlService for Control {
 
     async fn mark_copied(self, bucket: BucketName) -> Result<bool, ControlError> {
         let now = self.node.cluster.expiry_time().now;
-        let is_linked = self.node.regions.mark_restored(bucket.clone(), Some(now)).await?;
+        let is_linked = Box::pin(self.node.regions.mark_restored(bucket.clone(), Some(now))).await?;
         // Any member may get the repetition of a write, or of an import of counters. Gossip brings the mark to the
         // members that do not answer.
         self.node.bucket_config.sync_members(&bucket).await?;
         Ok(is_linked)
+    }
+
+    async fn is_marked(self, bucket: BucketName) -> Result<bool, ControlError> {
+        Ok(self.rights().sees(&bucket) && Box::pin(self.node.regions.is_marked(&bucket)).await?)
     }
 
     async fn drain_links(self, bucket: BucketName, directions: Directions) -> Result<Option<String>, ControlError> {
@@ -610,6 +620,10 @@ impl ControlService for Control {
 
     async fn export_accounts(self) -> Result<ExportedAccounts, AccessError> {
         self.node.security.export_accounts(&self.caller).await
+    }
+
+    async fn removed_users(self) -> Result<Vec<UserName>, AccessError> {
+        self.node.security.removed_users().await
     }
 
     async fn change_access(self, request: AccessCommand) -> Result<AccessReply, AccessError> {

@@ -163,6 +163,8 @@ calls! {
     94 => fn has_run_transactions(buckets: Vec<BucketName>) -> Result<Option<bool>, ControlError> {
         needs: buckets.first().cloned().map_or(Admin, Need::List)
     }
+    /// Whether the scans and feeds of all members show the names of transactions, so that a backup can save them.
+    142 => fn shows_names() -> bool { needs: Login }
     /// Gives these names of transactions their verdicts from a backup.
     125 => fn restore_names(names: Vec<SavedName>) -> Result<(), ControlError> {
         needs: Operate, audit: format!("restore {} names of transactions", names.len())
@@ -267,8 +269,11 @@ calls! {
         needs: Admin, audit: format!("send the unshipped writes to {}", tail.name), if tail.sends
     }
     /// Notes that a bucket gets copies of values, so that no later link joins the bucket with the originals. Returns whether
-    /// the bucket is linked already.
+    /// the bucket is linked already, once a majority of the members has stored the mark.
     80 => fn mark_copied(bucket: BucketName) -> Result<bool, ControlError> { needs: Need::Write(bucket.clone()) }
+    /// Whether [`mark_copied`] has marked the bucket. Asks a majority of the members. False if the caller may not see the
+    /// bucket.
+    141 => fn is_marked(bucket: BucketName) -> Result<bool, ControlError> { needs: Login }
     /// Waits briefly until all writes that were acknowledged before the call have crossed all links. Returns none if they
     /// have, or if the bucket is not linked. Otherwise returns what is left to do, for people.
     81 => fn drain_links(bucket: BucketName, directions: Directions) -> Result<Option<String>, ControlError> {
@@ -336,6 +341,8 @@ calls! {
     41 => fn accounts() -> Result<Accounts<Permission>, AccessError> { needs: Admin }
     /// Like [`accounts`], with the password hashes, for a backup.
     48 => fn export_accounts() -> Result<ExportedAccounts, AccessError> { needs: Admin, audit: "read the password hashes" }
+    /// The users that were removed, and not added again.
+    140 => fn removed_users() -> Result<Vec<UserName>, AccessError> { needs: Admin }
     /// Changes users, roles, tokens or keys on a majority of the members. The handler writes the audit record.
     42 => fn change_access(change: AccessCommand) -> Result<AccessReply, AccessError> { needs: Admin }
     /// Like [`change_access`] for a new token, but the reply has the id and the secret of an access key.

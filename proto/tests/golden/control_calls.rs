@@ -110,6 +110,9 @@ fn size_calls(calls: &mut Examples) {
     calls.add(&call::last_cut(), &cut);
     let name = starling_core::transaction::SavedName { home: "a".into(), verdict: "b".into(), until: WallTime(9) };
     calls.add(&call::restore_names(vec![name]), &Ok(()));
+    calls.add(&call::removed_users(), &Ok(vec!["alice".parse().unwrap()]));
+    calls.add(&call::is_marked(bucket()), &Ok(true));
+    calls.add(&call::shows_names(), &true);
     calls.add(&call::lacks_bucket(bucket()), &true);
     calls.add(&call::prepare_overwriting(bucket()), &Ok(()));
 }

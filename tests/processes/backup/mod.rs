@@ -9,6 +9,7 @@ mod follower;
 mod golden;
 mod interruptions;
 mod long_scans;
+mod marks;
 mod operator;
 mod points;
 mod repeated;

@@ -189,7 +189,9 @@ impl Cutting {
         }
         // A worker reuses a proof only if it names the last known cut, because the other workers may have a later cut.
         let is_current = |whole: &Whole| !is_worker || (self.due.is_some() && *whole == Whole::Cut(self.last_seen));
-        if let Some(whole) = unchanged_proof(backup, &strict, follower).filter(is_current) {
+        if let Some(whole) = unchanged_proof(backup, &strict, follower).filter(is_current)
+            && !reading.can_add_names(control).await
+        {
             return Ok(Ok(Some(whole)));
         }
         if backup.follows && !is_invited && !self.is_ending && self.due.is_some_and(|due| Instant::now() < due) {

@@ -144,6 +144,8 @@ pub struct Point {
     /// Why the point may hold a part of a transaction.
     pub not_whole: Option<NotWhole>,
     pub has_users: bool,
+    /// Whether the point is whole, but lacks the names of its transactions.
+    pub lacks_names: bool,
     pub began: WallTime,
     /// Every write that was acknowledged at the default quorums before this time is in the point.
     pub complete_through: WallTime,
@@ -482,6 +484,7 @@ impl Backup {
             unlisted: None,
             not_whole: None,
             has_users: manifest.has_users,
+            lacks_names: matches!(manifest.whole, Some(Whole::Cut(_))) && manifest.transaction_names.is_none(),
             began: manifest.closed,
             complete_through: manifest.complete_through(),
             closed: manifest.closed,

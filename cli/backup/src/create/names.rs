@@ -1,15 +1,17 @@
 //! Saves the [names of transactions](starling_core::transaction::SavedName). The first cut of a generation scans them,
 //! and each later cut reads their feed. A whole point has the name of each transaction before its cut, and may have
-//! later names.
+//! later names. If the user may not turn the feed on, each cut scans the names.
 
 use std::time::{Duration, Instant};
 
+use futures::StreamExt as _;
 use starling_client::proto::access::LoginMethod;
 use starling_client::proto::control::{SettingsChange, call};
 use starling_client::proto::cut::LogEnds;
 use starling_client::proto::feed::{FeedRequest, FeedStart, FeedsRequest, MAX_FEED_KEYS};
+use starling_client::scan::Scan;
 use starling_client::watch::Event;
-use starling_client::{ControlClient, Error};
+use starling_client::{ControlClient, Error, ErrorKind};
 use starling_core::access::{Need, Rights};
 use starling_core::options::NoOptions;
 use starling_core::settings::AnySetting;
@@ -29,6 +31,15 @@ const MAX_DRAIN: Duration = Duration::from_secs(60);
 /// The pause after a page without names.
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// How a backup can read the names.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    /// The user lacks a permission, or a member runs a release that does not show the names.
+    None,
+    Scan,
+    Feed,
+}
+
 /// The names that one point reads.
 struct Names<'a> {
     reading: &'a Reading<'a>,
@@ -37,32 +48,37 @@ struct Names<'a> {
 }
 
 impl Reading<'_> {
-    /// `ends` are the ends of the logs after the barrier of the point's cut. Saves nothing if the user may not read the
-    /// names, which belong to all buckets.
+    /// `ends` are the ends of the logs after the barrier of the point's cut. If the backup has no access to the
+    /// names, the point has none, and a restore into another cluster refuses it.
     pub(super) async fn save_names(
         &self,
         control: &ControlClient,
         ends: &LogEnds,
     ) -> Result<Result<(), NotWhole>, BackupError> {
-        match self.open_feed_of_names(control).await {
-            Ok(true) => {}
-            Ok(false) => return Ok(Ok(())),
+        let access = match self.open_names(control).await {
+            Ok(access) => access,
             Err(error) => return Ok(Err(error.into())),
+        };
+        if access == Access::None {
+            self.state().draft.manifest.transaction_names = None;
+            return Ok(Ok(()));
         }
         let mut names = Names { reading: self, uploads: self.uploads(&Transaction::names_bucket()), files: Vec::new() };
         let earlier = self.state().draft.manifest.transaction_names.clone();
         let mut cursor = None;
-        if let Some(earlier) = earlier {
+        if let Some(earlier) = earlier.filter(|earlier| access == Access::Feed && !earlier.cursor.is_empty()) {
             names.files = earlier.files;
             cursor = names.drain(earlier.cursor, ends).await?;
         }
-        let cursor = match cursor {
-            Some(cursor) => cursor,
-            None => match names.scan().await? {
-                Ok(cursor) => cursor,
-                Err(Setback::Cluster(error)) => return Ok(Err(error.into())),
-                Err(_) => return Ok(Err(NotWhole::Behind)),
-            },
+        let read = match cursor {
+            Some(cursor) => Ok(cursor),
+            None if access == Access::Feed => names.scan().await?,
+            None => names.scan_without_feed().await?.map(|()| String::new()),
+        };
+        let cursor = match read {
+            Ok(cursor) => cursor,
+            Err(Setback::Cluster(error)) => return Ok(Err(error.into())),
+            Err(_) => return Ok(Err(NotWhole::Behind)),
         };
         let Names { uploads, mut files, .. } = names;
         files.extend(uploads.finish(()).await?);
@@ -70,20 +86,33 @@ impl Reading<'_> {
         Ok(Ok(()))
     }
 
-    /// Returns false if the user lacks a permission.
-    async fn open_feed_of_names(&self, control: &ControlClient) -> Result<bool, Error> {
+    /// Whether the last point lacks the names, although a new cut could save them.
+    pub(super) async fn can_add_names(&self, control: &ControlClient) -> bool {
+        self.backup.last.as_ref().is_some_and(|(_, last)| last.transaction_names.is_none())
+            && self.open_names(control).await.is_ok_and(|access| access != Access::None)
+    }
+
+    /// Turns the feed of the names on, if the user may do that.
+    async fn open_names(&self, control: &ControlClient) -> Result<Access, Error> {
+        let are_shown = match control.ask(call::shows_names(), CALL_TIMEOUT).await {
+            Err(error) if error.kind() == ErrorKind::Unsupported => false,
+            answer => answer?,
+        };
         let bucket = Transaction::names_bucket();
-        let has_feed = self.buckets.settings.has_feed(&bucket);
         let caller = control.ask(call::whoami(), CALL_TIMEOUT).await?;
-        let rights = Rights::of_user(caller.grants);
+        let rights = if caller.method == LoginMethod::None { Rights::all() } else { Rights::of_user(caller.grants) };
         let may_read = rights.allows(&Need::Read(bucket.clone())) && rights.allows(&Need::List(bucket.clone()));
-        let may_follow = has_feed || rights.allows(&Need::Settings(bucket.clone()));
-        let is_allowed = caller.method == LoginMethod::None || (may_read && may_follow);
-        if is_allowed && !has_feed {
+        if !are_shown || !may_read {
+            return Ok(Access::None);
+        }
+        if !self.buckets.settings.has_feed(&bucket) {
+            if !rights.allows(&Need::Settings(bucket.clone())) {
+                return Ok(Access::Scan);
+            }
             let changes = [(AnySetting::FEED.to_owned(), Some("on".to_owned()))].into();
             control.change_settings_without_majority(SettingsChange { bucket, changes }, CALL_TIMEOUT).await?;
         }
-        Ok(is_allowed)
+        Ok(Access::Feed)
     }
 }
 
@@ -145,6 +174,31 @@ impl Names<'_> {
                 return Ok(Ok(page.cursor.to_string()));
             }
         }
+    }
+
+    async fn scan_without_feed(&mut self) -> Result<Result<(), Setback>, BackupError> {
+        let backup = self.reading.backup;
+        let scan = backup.client.bucket_named(Transaction::names_bucket()).scan();
+        let scan = scan.partitions(backup.scope.partitions()).values_only();
+        let mut pages = scan.clone().pages();
+        let mut cursor = None;
+        let mut patience = self.reading.patience.fork();
+        while let Some(page) = pages.next().await {
+            match page.map_err(Setback::from) {
+                Ok(page) => {
+                    patience.end_request();
+                    self.add(page.entries.into_iter().map(Record::of).collect()).await?;
+                    cursor = page.next;
+                }
+                Err(setback) => {
+                    if !patience.retries(&setback).await {
+                        return Ok(Err(setback));
+                    }
+                    pages = cursor.iter().cloned().fold(scan.clone(), Scan::after).pages();
+                }
+            }
+        }
+        Ok(Ok(()))
     }
 
     /// A name expires by itself, so the removal of its home needs no record.

@@ -16,7 +16,7 @@ use crate::BackupError;
 
 /// Root and the built-in roles are left out, because every cluster has them.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct SavedAccess {
+pub(crate) struct SavedAccess {
     /// The permissions of each role, such as `read:carts`.
     roles: BTreeMap<String, BTreeSet<String>>,
     users: BTreeMap<String, SavedUser>,
@@ -31,6 +31,15 @@ struct SavedUser {
 
 /// The command that restores one user or role, or why there is none.
 type Step = Result<AccessCommand, Box<dyn Error + Send + Sync>>;
+
+/// What a restore knows of removed users before it asks the cluster.
+pub(crate) struct Removals {
+    /// The users that a later point of the backup lacks.
+    pub in_backup: BTreeSet<String>,
+    pub is_own_cluster: bool,
+    /// The users that are restored even if they were removed.
+    pub revived: BTreeSet<String>,
+}
 
 /// What a restore of users and roles has left out.
 #[derive(Default)]
@@ -55,11 +64,21 @@ impl SavedAccess {
         self.users.len()
     }
 
-    pub async fn restore(&self, control: &ControlClient, replaces: bool) -> Result<RestoredUsers, BackupError> {
+    pub fn users_missing_from(&self, other: &SavedAccess) -> BTreeSet<String> {
+        self.users.keys().filter(|name| !other.users.contains_key(*name)).cloned().collect()
+    }
+
+    pub async fn restore(
+        &self,
+        control: &ControlClient,
+        replaces: bool,
+        removals: Removals,
+    ) -> Result<RestoredUsers, BackupError> {
         let (own, caller) = (SavedAccess::export(control).await?, control.ask(call::whoami(), CALL_TIMEOUT).await?);
+        let removed = self.removed_users(control, &own, removals).await?;
         let mut notes = vec!["access keys and tokens are not in a backup, and are not restored".to_owned()];
         let mut refused = Vec::new();
-        for (subject, step) in self.steps(&own, &caller, replaces) {
+        for (subject, step) in self.steps(&own, &removed, &caller, replaces) {
             let reason = match step {
                 Ok(command) => match control.ask_access(call::change_access(command), CALL_TIMEOUT).await {
                     Ok(_) => continue,
@@ -91,8 +110,31 @@ impl SavedAccess {
         })
     }
 
+    /// The users that stay removed.
+    async fn removed_users(
+        &self,
+        control: &ControlClient,
+        own: &SavedAccess,
+        removals: Removals,
+    ) -> Result<BTreeSet<String>, BackupError> {
+        let in_cluster = match control.ask_access(call::removed_users(), CALL_TIMEOUT).await {
+            Ok(removed) => removed.iter().map(ToString::to_string).collect(),
+            Err(error) if error.kind() != ErrorKind::Unsupported => return Err(error.into()),
+            // An older node does not tell. But the cluster that was backed up has had all saved users.
+            Err(_) if removals.is_own_cluster => self.users_missing_from(own),
+            Err(_) => BTreeSet::new(),
+        };
+        Ok(&(&in_cluster | &removals.in_backup) - &removals.revived)
+    }
+
     /// A step for each role and user that differs from the cluster's `own`. Roles come first, because users refer to them.
-    fn steps(&self, own: &SavedAccess, caller: &WhoamiReply, replaces: bool) -> Vec<(String, Step)> {
+    fn steps(
+        &self,
+        own: &SavedAccess,
+        removed: &BTreeSet<String>,
+        caller: &WhoamiReply,
+        replaces: bool,
+    ) -> Vec<(String, Step)> {
         let (mut steps, roles_of_caller) = (Vec::new(), texts(&caller.roles));
         for (name, grants) in self.roles.iter().filter(|(name, grants)| own.roles.get(*name) != Some(*grants)) {
             let kept = reason_to_keep(own.roles.contains_key(name), roles_of_caller.contains(name), replaces);
@@ -103,7 +145,14 @@ impl SavedAccess {
         }
         for (name, user) in self.users.iter().filter(|(name, user)| own.users.get(*name) != Some(*user)) {
             let kept = reason_to_keep(own.users.contains_key(name), caller.user.as_ref() == Some(name), replaces);
-            let step = kept.map_or_else(|| restore_user(name, user, replaces), |reason| Err(reason.into()));
+            let step = match kept {
+                Some(reason) => Err(reason.into()),
+                None if removed.contains(name) => Err(format!(
+                    "it was removed; `--revive-user {name}` restores it, and its password, certificates and JWTs work again"
+                )
+                .into()),
+                None => restore_user(name, user, replaces),
+            };
             steps.push((format!("user {name}"), step));
         }
         steps
@@ -159,7 +208,7 @@ mod tests {
     fn restored(saved: &SavedAccess, own: &SavedAccess, replaces: bool) -> Vec<String> {
         let (user, roles) = (Some("alice".to_owned()), ["alice".parse().unwrap()].into());
         let alice = WhoamiReply { user, method: LoginMethod::Password, roles, grants: Vec::new() };
-        let steps = saved.steps(own, &alice, replaces).into_iter();
+        let steps = saved.steps(own, &BTreeSet::new(), &alice, replaces).into_iter();
         steps.filter(|(_, step)| step.is_ok()).map(|(subject, _)| subject).collect()
     }
 

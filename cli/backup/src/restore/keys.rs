@@ -45,7 +45,7 @@ pub(super) struct KeyWriter<'a> {
 struct KeyState {
     /// This restore may have written some of the key's siblings.
     is_begun: bool,
-    /// An interrupted run may have revived a value of the key.
+    /// An interrupted run or another worker may have revived a value of the key.
     was_revived: bool,
     /// The context of the first read of a typed key that allows a put; none before that read.
     first_context: Option<Option<Context>>,
@@ -64,7 +64,8 @@ impl KeyWriter<'_> {
         let mut states: Vec<KeyState> = Vec::with_capacity(records.len());
         let mut expired = 0;
         records.retain_mut(|record| {
-            let was_revived = self.restore.is_resumed() && self.revives(record);
+            let follows_other_run = self.restore.is_resumed() || self.restore.is_of_all_workers;
+            let was_revived = follows_other_run && self.revives(record);
             expired += self.drop_expired(record);
             let is_needed = self.policy.replaces || !record.siblings.is_empty();
             states.extend(is_needed.then_some(KeyState { is_begun, was_revived, first_context: None }));

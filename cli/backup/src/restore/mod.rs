@@ -3,7 +3,7 @@
 //! `plan.rs` chooses the files, and `settings.rs` restores the buckets' settings. `pass.rs` finds the state of each key in the
 //! files, `compare.rs` decides what the key needs, and `keys.rs` writes it. `regions.rs` has the further steps for linked buckets.
 //! `indexes.rs` creates the secondary indexes, and `tables/` restores the definitions of tables. `splits.rs` refuses a restore
-//! that would split a transaction.
+//! that would split a transaction. `transactions.rs` restores the names of transactions, and `users.rs` the users.
 
 mod compare;
 mod indexes;
@@ -18,6 +18,7 @@ mod splits;
 mod tables;
 mod tally;
 mod transactions;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -38,6 +39,7 @@ pub use self::indexes::MissingIndex;
 use self::pass::{Pass, Purpose};
 use self::plan::{Plan, Source, Wanted};
 pub use self::plan::{PointChoice, Wholeness};
+pub use self::regions::is_marked;
 use self::resume::Saved;
 use self::slice::{KEYS_PER_SLICE, Slice, total_bytes};
 pub use self::splits::Split;
@@ -61,6 +63,8 @@ pub struct RestoreOptions {
     pub choice: PointChoice,
     /// Writes strict keys even if other keys of their transactions may stay as they are.
     pub allows_partial: bool,
+    /// Writes strict keys into another cluster even if that cluster does not get the names of their transactions.
+    pub allows_missing_names: bool,
     /// Writes counters even if an unreachable primary may hold the counters of an earlier restore or import.
     pub trusts_majority: bool,
     /// Each name stands for its buckets of all types. None for all buckets of the backup.
@@ -94,17 +98,19 @@ pub struct Restore {
     seed: String,
     clock: ClusterClock,
     began: WallTime,
-    catalog: Catalog,
+    catalog: Arc<Catalog>,
     plan: Plan,
     /// The definitions of each source of the plan.
     definitions: Vec<Option<Definitions>>,
     /// The restored buckets that are linked, by their names in the cluster. None while that is unknown.
     linked: Option<BTreeSet<BucketName>>,
-    /// The buckets in the cluster that an earlier restore or import has marked.
+    /// The restored buckets with counters that an earlier restore or import has marked, by their names in the cluster.
     marked_before: BTreeSet<BucketName>,
     /// The restored tables that exist in the cluster, by their names there.
     live_tables: BTreeMap<BucketName, SavedTable>,
-    options: RestoreOptions,
+    options: Arc<RestoreOptions>,
+    /// Whether this is the result of [`Restore::of_all_workers`].
+    is_of_all_workers: bool,
     progress: Progress,
     /// The checkpoint of an interrupted run of the same restore.
     resumed: Option<Saved>,
@@ -131,13 +137,7 @@ impl Restore {
         let wanted = Wanted {
             // A backup may have added points since the interrupted run, which has to end with the time that it began with.
             at: options.absolute_at().or(saved.as_ref().map(|saved| saved.at)).or(options.at),
-            buckets: options.buckets.as_ref(),
-            partitions: options.partitions.clone(),
-            cluster: options.cluster.as_deref(),
-            own: &own,
-            replaces: options.replaces,
-            choice: options.choice,
-            now: clock.latest(),
+            ..options.wanted(&own, clock.latest())
         };
         let plan = plan::choose(&catalog, &wanted).await?;
         let (resumed, seed) = (saved.filter(|saved| saved.has_points_of(&plan)), control.address().to_owned());
@@ -147,13 +147,14 @@ impl Restore {
             seed,
             clock,
             began: clock.now(),
-            catalog,
+            catalog: Arc::new(catalog),
             plan,
             definitions: Vec::new(),
             linked: None,
             marked_before: BTreeSet::new(),
             live_tables: BTreeMap::new(),
-            options,
+            options: Arc::new(options),
+            is_of_all_workers: false,
             progress,
             resumed,
             request_seed,
@@ -169,8 +170,42 @@ impl Restore {
         let of_users = restore.note_on_older_users();
         restore.plan.notes.extend(of_users);
         restore.linked = restore.find_linked(&restore.control().await?).await?;
-        restore.marked_before = restore.marked_buckets().await?;
+        restore.marked_before = restore.marked_counter_buckets().await?;
         Ok(restore)
+    }
+
+    /// What all workers restore together, for the checks before the first write. Workers do not hear of each other's
+    /// refusals, so each worker has to find them all. Use the result only for checks.
+    ///
+    /// None without `partitions`, and for a resumed restore, which has passed these checks and has begun to write.
+    ///
+    /// # Errors
+    /// As for [`Restore::plan`].
+    pub async fn of_all_workers(&self) -> Result<Option<Restore>, BackupError> {
+        if self.options.partitions.is_none() || self.is_resumed() {
+            return Ok(None);
+        }
+        let control = self.control().await?;
+        let own = Lineage::read(&control).await?;
+        let wanted = Wanted { partitions: None, ..self.options.wanted(&own, self.clock.latest()) };
+        let mut all = Restore {
+            client: self.client.clone(),
+            seed: self.seed.clone(),
+            catalog: Arc::clone(&self.catalog),
+            plan: plan::choose(&self.catalog, &wanted).await?,
+            definitions: Vec::new(),
+            linked: None,
+            marked_before: BTreeSet::new(),
+            live_tables: BTreeMap::new(),
+            options: Arc::clone(&self.options),
+            is_of_all_workers: true,
+            progress: self.progress.clone(),
+            resumed: None,
+            ..*self
+        };
+        all.definitions = all.read_definitions().await?;
+        all.linked = all.find_linked(&control).await?;
+        Ok(Some(all))
     }
 
     /// Each bucket of the backup that is restored, with its name in the cluster.
@@ -312,6 +347,19 @@ impl Restore {
 }
 
 impl RestoreOptions {
+    fn wanted<'a>(&'a self, own: &'a Lineage, now: WallTime) -> Wanted<'a> {
+        Wanted {
+            at: self.at,
+            buckets: self.buckets.as_ref(),
+            partitions: self.partitions.clone(),
+            cluster: self.cluster.as_deref(),
+            own,
+            now,
+            replaces: self.replaces,
+            choice: self.choice,
+        }
+    }
+
     fn absolute_at(&self) -> Option<WallTime> {
         self.at.filter(|_| self.relative_at.is_none())
     }

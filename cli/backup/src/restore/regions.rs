@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use starling_client::proto::control::{SettingsChange, call};
 use starling_client::proto::region::{DRAIN_TIMEOUT, Directions};
-use starling_client::{ControlClient, ErrorKind};
+use starling_client::{ControlClient, Error, ErrorKind};
 use starling_core::name::BucketName;
 use starling_core::settings::AnySetting;
 
@@ -24,6 +24,19 @@ use crate::{BackupError, CALL_TIMEOUT};
 const WAIT_BEFORE: Duration = Duration::from_secs(30);
 const WAIT_AFTER: Duration = Duration::from_secs(60 * 60);
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// Whether a restore or an import has marked the bucket before its first write.
+///
+/// # Errors
+/// The node reaches no majority of the members, or has failed.
+pub async fn is_marked(control: &ControlClient, bucket: &BucketName) -> Result<bool, Error> {
+    match control.try_ask(call::is_marked(bucket.clone()), CALL_TIMEOUT).await {
+        Err(error) if error.kind() == ErrorKind::Unsupported => {
+            Ok(control.settings(CALL_TIMEOUT).await?.restored_at(bucket).is_some())
+        }
+        answer => answer,
+    }
+}
 
 impl Restore {
     /// The buckets in the cluster that are known to be linked. A user without the permission `metrics` learns them only from
@@ -57,7 +70,7 @@ impl Restore {
     /// of the buckets.
     ///
     /// # Errors
-    /// A bucket is linked and the node needs an upgrade, or the cluster has failed.
+    /// A bucket is linked and the node needs an upgrade, the node reaches no majority, or the cluster has failed.
     pub async fn mark_buckets(&mut self) -> Result<(), BackupError> {
         let (control, mut linked) = (self.control().await?, BTreeSet::new());
         for (_, bucket) in self.buckets() {
@@ -70,10 +83,15 @@ impl Restore {
         Ok(())
     }
 
-    /// The buckets that a restore or an import has marked before its first write.
-    pub(super) async fn marked_buckets(&self) -> Result<BTreeSet<BucketName>, BackupError> {
-        let settings = self.control().await?.settings(CALL_TIMEOUT).await?;
-        Ok(settings.restored_buckets().cloned().collect())
+    pub(super) async fn marked_counter_buckets(&self) -> Result<BTreeSet<BucketName>, BackupError> {
+        let control = self.control().await?;
+        let mut marked = BTreeSet::new();
+        for (_, bucket) in self.buckets() {
+            if bucket.properties().has_counters() && is_marked(&control, &bucket).await? {
+                marked.insert(bucket);
+            }
+        }
+        Ok(marked)
     }
 
     /// None if the user may not see the links.

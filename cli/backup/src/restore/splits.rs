@@ -11,7 +11,7 @@ use starling_core::name::BucketName;
 
 use super::pass::{Pass, Purpose};
 use super::slice::{KEYS_PER_SLICE, total_bytes};
-use super::{Counts, Restore};
+use super::{Counts, Restore, is_marked};
 use crate::error::utc;
 use crate::retry::Outage;
 use crate::{BackupError, CALL_TIMEOUT};
@@ -92,7 +92,7 @@ impl Restore {
         }
     }
 
-    /// One of several workers sees only its own partitions, and does not know the point of the other workers.
+    /// One of several workers does not know when the other workers start, and so which point and which keys they find.
     fn check_worker(&self, has_run_transactions: bool) -> Result<(), Split> {
         if self.options.partitions.is_none() {
             Ok(())
@@ -130,10 +130,11 @@ impl Restore {
         if !self.is_resumed() && self.options.partitions.is_none() {
             return Ok(false);
         }
-        // Another worker may have set its mark after this worker has made its plan.
-        let marked = self.marked_buckets().await?;
-        if !used.iter().all(|bucket| marked.contains(*bucket)) {
-            return Ok(false);
+        let control = self.control().await?;
+        for bucket in used {
+            if !is_marked(&control, bucket).await? {
+                return Ok(false);
+            }
         }
         let Counts { changed, deleted, .. } = self.strict_differences().await?;
         Ok(changed + deleted == 0)

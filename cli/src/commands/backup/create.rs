@@ -44,6 +44,9 @@ With --follow, the command runs until SIGINT or SIGTERM, and a point is whole if
 point. If the cluster or the target fails, it keeps trying for an hour. After the signal, it takes a last whole point, and \
 fails if that takes over 45 s or a second signal arrives.";
 
+const LACKS_NAMES: &str = "the backup lacks the names of transactions, so a restore into another cluster will need \
+    `--allow-missing-names`: saving them needs `read` and `list` on `$transactions`, and this release on all members";
+
 /// Without `--follow`, the command fails if none of this many points is complete through its start.
 const MOST_POINTS: usize = 10;
 /// Without `--follow`, the command fails if none of this many complete points is whole.
@@ -114,6 +117,7 @@ struct Job<'a> {
     follows: bool,
     allows_split: bool,
     has_point: bool,
+    has_warned_of_names: bool,
     /// The connections so far. Each one begins with another node.
     connections: usize,
     out: &'a Out,
@@ -181,6 +185,7 @@ impl<'a> Job<'a> {
             follows: args.follow,
             allows_split: args.allow_split,
             has_point: false,
+            has_warned_of_names: false,
             connections: 0,
             out,
         };
@@ -337,6 +342,10 @@ impl<'a> Job<'a> {
                         self.note("the backup works again");
                     }
                     self.has_point = true;
+                    if point.as_ref().is_some_and(|point| point.lacks_names) && !self.has_warned_of_names {
+                        self.has_warned_of_names = true;
+                        self.warn(LACKS_NAMES);
+                    }
                     return Ok(point);
                 }
                 Err(error) => error,

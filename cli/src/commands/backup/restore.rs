@@ -9,9 +9,10 @@ use starling_admin::bucket_names::NamedBucket;
 use starling_admin::clock::ClusterClock;
 use starling_admin::units::{moment, plural, wall_time};
 use starling_backup::{
-    BackupError, Counts, MissingIndex, PointChoice, Progress, Restore, RestoreOptions, RestoredUsers, Wholeness,
+    BackupError, Counts, MissingIndex, PointChoice, Progress, Restore, RestoreOptions, RestoredUsers, TablePlan,
+    Wholeness,
 };
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, UserName};
 use starling_core::wall::WallTime;
 
 use super::options::{IdentityArg, JobArgs};
@@ -39,6 +40,8 @@ first write if it would restore only some of them.
 Restore a linked bucket in one region at a time. The links carry the restored values to the other regions.";
 
 const CONTINUES: &str = "a part may be restored already; the same command continues";
+const CHECKS_ALL_WORKERS: &str =
+    "a worker checks all partitions, so that no worker writes while another refuses; --check-own-partitions skips that";
 const RESTORES_SETTINGS: &str = "--replace also restores the rules and settings of each bucket";
 
 /// Restore buckets from a backup, as they were at a point in time
@@ -57,13 +60,17 @@ pub struct RestoreArgs {
     /// Restore some strict keys or tables, although their transactions may have written keys that stay as they are
     #[arg(long)]
     allow_partial: bool,
-    /// Take the newest point even if it may hold parts of transactions; includes --allow-partial
+    /// Take the newest point even if it may hold parts of transactions; includes --allow-partial and --allow-missing-names
     #[arg(long)]
     allow_split: bool,
+    /// Restore into another cluster without the names of transactions; a repeated transaction then applies twice
+    #[arg(long)]
+    allow_missing_names: bool,
     /// Succeed although the backup could not list all buckets, and may lack some
     #[arg(long)]
     allow_incomplete: bool,
-    /// Write counters and maps while a primary is down, although a failed restore or import may have left them there
+    /// Write counters and maps even if one of their primaries is down. Pass this only if no earlier restore or import
+    /// into the bucket has failed; otherwise a counter can double
     #[arg(long)]
     trust_majority: bool,
     /// The cluster whose backup is restored, if the target has backups of several; `backup list` shows the ids
@@ -71,6 +78,10 @@ pub struct RestoreArgs {
     cluster: Option<String>,
     #[command(flatten)]
     job: JobArgs,
+    /// Before the first write, check only the keys and files of --partitions; another worker may then refuse its part
+    /// while this worker writes
+    #[arg(long, requires = "partitions")]
+    check_own_partitions: bool,
     /// Only keys with this prefix
     #[arg(long, value_parser = bytes_parser(), default_value = "", hide_default_value = true)]
     prefix: Bytes,
@@ -80,9 +91,14 @@ pub struct RestoreArgs {
     /// Also change and delete keys that have a value, so that everything is as it was at that time
     #[arg(long)]
     replace: bool,
-    /// Also add the users and roles that the cluster lacks; with --replace, reset the other ones in the backup too
+    /// Also add the users and roles that the cluster lacks, except removed users; with --replace, reset the other ones
+    /// in the backup too
     #[arg(long)]
     users: bool,
+    /// Restore this user although it was removed, so that its password, certificates and JWTs work again; repeat it for
+    /// several
+    #[arg(long, value_name = "USER", requires = "users")]
+    revive_user: Vec<UserName>,
     /// Do not create the secondary indexes of the backup
     #[arg(long)]
     no_indexes: bool,
@@ -135,15 +151,17 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
             .hint("use -y to replace without a question, or --dry-run to count the keys"));
     }
     let progress = args.job.rate.progress();
-    let (cluster, mut restore) = plan(&args, &progress, global, out).await?;
+    let mut restore = plan(&args, &progress, global, out).await?;
     if args.users && restore.users().is_none() {
         return Err(Failure::failed("the backup has no users").hint(
             "leave out --users; only a backup of all buckets of a secure cluster, taken by an administrator, has users",
         ));
     }
-    let indexes = if args.no_indexes { Vec::new() } else { restore.missing_indexes().await? };
-    let tables = restore.plan_tables(!args.no_indexes).await?;
-    with_bar(restore.check_transactions(), &progress, out).await?;
+    let has_checked_all = with_bar(check_all_workers(&args, &restore), &progress, out).await.map_err(of_all_workers)?;
+    let (indexes, tables) = check_definitions(&args, &mut restore).await?;
+    if !has_checked_all {
+        with_bar(check_transactions(&restore), &progress, out).await?;
+    }
     let unknown = restore.with_unknown_settings().into_iter();
     let mut omitted = Vec::from_iter(unknown.map(|bucket| format!("some settings of {}", bucket.label())));
     let (counts, mut notes) = if args.dry_run {
@@ -158,10 +176,10 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
             let (counts, left_out) = with_bar(restore.count(), &progress, out).await?;
             left_out.iter().chain(&tables.notes).for_each(|note| out.warn(note));
             confirm(&args, &restore, counts, out)?;
-        } else {
+        } else if !has_checked_all {
             with_bar(restore.verify(), &progress, out).await?;
         }
-        let (notes, refused) = restore_definitions(&args, &cluster, &mut restore).await.map_err(ended_early)?;
+        let (notes, refused) = restore_definitions(&args, &mut restore).await.map_err(ended_early)?;
         omitted.extend(refused);
         let written = with_bar(write(&args, &restore, &indexes), &progress, out).await;
         // A failed restore has no report that would show the notes.
@@ -196,12 +214,7 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
 }
 
 /// Chooses the restore point, and tells the user about it.
-async fn plan(
-    args: &RestoreArgs,
-    progress: &Progress,
-    global: &Global,
-    out: &Out,
-) -> Result<(Cluster, Restore), Failure> {
+async fn plan(args: &RestoreArgs, progress: &Progress, global: &Global, out: &Out) -> Result<Restore, Failure> {
     // Only the cluster knows whether a time is in the future. But a mistyped time is reported even without a cluster.
     let or_mistyped = |failure: Failure| args.time(wall_time()).err().unwrap_or(failure);
     let (identities, target) = (args.identity.read()?, args.job.target.open().map_err(or_mistyped)?);
@@ -218,6 +231,7 @@ async fn plan(
         relative_at: args.relative_time(clock.latest()),
         choice: args.choice(),
         allows_partial: args.allow_partial || args.allow_split,
+        allows_missing_names: args.allow_missing_names || args.allow_split,
         trusts_majority: args.trust_majority,
         buckets: args.job.buckets(),
         prefix: args.prefix.clone(),
@@ -247,7 +261,38 @@ async fn plan(
         let linked = plural(restore.linked().count(), "linked bucket");
         out.note(format!("the restore changes {linked} in all regions, and waits for the links to drain"));
     }
-    Ok((cluster, restore))
+    Ok(restore)
+}
+
+/// One of several workers makes the checks of all workers, and reads all their files. Returns whether it has done so.
+async fn check_all_workers(args: &RestoreArgs, restore: &Restore) -> Result<bool, BackupError> {
+    if args.check_own_partitions {
+        return Ok(false);
+    }
+    let Some(mut all) = restore.of_all_workers().await? else { return Ok(false) };
+    check_definitions(args, &mut all).await?;
+    check_transactions(&all).await?;
+    all.verify().await?;
+    Ok(true)
+}
+
+fn of_all_workers(error: BackupError) -> Failure {
+    let failure = Failure::from(error);
+    if failure.hint.is_some() { failure } else { failure.hint(CHECKS_ALL_WORKERS) }
+}
+
+/// Refuses definitions that conflict with the cluster. Changes nothing.
+async fn check_definitions(
+    args: &RestoreArgs,
+    restore: &mut Restore,
+) -> Result<(Vec<MissingIndex>, TablePlan), BackupError> {
+    let indexes = if args.no_indexes { Vec::new() } else { restore.missing_indexes().await? };
+    Ok((indexes, restore.plan_tables(!args.no_indexes).await?))
+}
+
+async fn check_transactions(restore: &Restore) -> Result<(), BackupError> {
+    restore.check_transactions().await?;
+    restore.check_names().await
 }
 
 fn confirm(args: &RestoreArgs, restore: &Restore, counts: Counts, out: &Out) -> Result<(), Failure> {
@@ -269,17 +314,13 @@ fn confirm(args: &RestoreArgs, restore: &Restore, counts: Counts, out: &Out) -> 
 /// has refused.
 async fn restore_definitions(
     args: &RestoreArgs,
-    cluster: &Cluster,
     restore: &mut Restore,
 ) -> Result<(Vec<String>, Vec<String>), BackupError> {
     restore.restore_names().await?;
     restore.mark_buckets().await?;
     let mut notes = restore.restore_settings(false).await?;
     restore.create_tables().await?;
-    let users = match restore.users().filter(|_| args.users) {
-        Some(users) => users.restore_users(&cluster.control(0).await?, args.replace).await?,
-        None => RestoredUsers::default(),
-    };
+    let users = if args.users { restore.restore_users(&args.revive_user).await? } else { RestoredUsers::default() };
     notes.extend(users.notes);
     Ok((notes, users.refused))
 }

@@ -25,11 +25,13 @@ const PATIENCE: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const KEYS_AT_ONCE: usize = 1000;
 
-/// Whether an earlier import or restore has marked the bucket. Call this before [`prepare`].
+/// Whether an earlier import or restore may have marked the bucket. Call this before [`prepare`].
 pub async fn is_marked(bucket: &BucketName, global: &Global) -> Result<bool, Failure> {
     let member = MemberConnection::open(global, STATUS_LIMIT).await?;
-    let settings = member.control.settings(MARK_TIMEOUT).await.map_err(|error| member.failure(error, Intent::Read))?;
-    Ok(settings.restored_buckets().any(|marked| marked == bucket))
+    match starling_backup::is_marked(&member.control, bucket).await {
+        Err(error) if error.is_incomplete() => Ok(true),
+        answer => answer.map_err(|error| member.failure(error.into_details(), Intent::Read)),
+    }
 }
 
 /// Marks the bucket, so that `region link` does not join it with the originals. If the bucket is linked already, waits for
@@ -52,7 +54,7 @@ pub async fn prepare(bucket: &BucketName, allows_unmarked: bool, global: &Global
         )),
         // The writes report a missing permission themselves.
         Err(error) if error.kind() == ErrorKind::Denied => Ok(false),
-        Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Invalid) => {
+        Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Invalid) || error.is_incomplete() => {
             check_unmarked(&error, allows_unmarked).map(|()| false)
         }
         Err(error) => Err(member.failure(error.into_details(), Intent::Read)),

@@ -1,14 +1,16 @@
 //! Marks the buckets that hold copies from a restore or an import, for [`LinkCheck`](starling_core::region::LinkCheck). A mark
 //! is a hidden setting of the bucket. It follows the copies into other regions, and is never removed. Each restore
 //! renews the mark, because a repetition compares the time of its write with the time of the mark.
+//!
+//! A mark counts once a majority of the members has stored it, and a search for marks asks a majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use starling_core::ids::NodeId;
 use starling_core::name::BucketName;
-use starling_core::region::{Patterns, RegionId};
+use starling_core::region::{LinkError, Patterns, RegionId};
 use starling_core::settings::{AnySetting, Changes, Settings};
 use starling_core::wall::WallTime;
 use starling_proto::call_within;
@@ -34,20 +36,16 @@ impl Regions {
     /// Like [`Regions::mark_copied`], but also renews a mark that is older than `at`.
     pub(crate) async fn mark_restored(&self, bucket: BucketName, at: Option<WallTime>) -> Result<bool, ControlError> {
         let ring = self.cluster.serving_ring().map_err(|not| internal(not.reason))?;
-        let is_linked = ring.mesh().buckets.include(&bucket);
-        let marked = self.cluster.store.settings().restored_at(&bucket);
-        if marked.is_some() && marked >= at {
-            return Ok(is_linked);
-        }
-        let now = self.cluster.expiry_time().now;
-        // A mark in the future would make every repetition fail.
-        let at = at.map_or(now, |at| at.min(now));
-        let changes = Changes::from([(AnySetting::RESTORED.to_owned(), Some(at.0.to_string()))]);
-        match self.cluster.store.change(move |store| store.set(&bucket, &changes, now)).await {
-            Ok(_) => Ok(is_linked),
-            Err(SetError::Invalid(error)) => Err(invalid(error)),
-            Err(SetError::Store(error)) => Err(internal(error)),
-        }
+        // A mark is never removed, so a node that is cut off must not store one.
+        self.sync_mark(&bucket).await?;
+        self.store_mark(bucket.clone(), at).await?;
+        self.sync_mark(&bucket).await?;
+        Ok(ring.mesh().buckets.include(&bucket))
+    }
+
+    pub(crate) async fn is_marked(&self, bucket: &BucketName) -> Result<bool, ControlError> {
+        self.sync_mark(bucket).await?;
+        Ok(self.cluster.store.settings().restored_at(bucket).is_some())
     }
 
     pub(crate) async fn adopt_marks(
@@ -63,10 +61,10 @@ impl Regions {
                 "a call marks at most {MARKS_PER_CALL} buckets, which are linked"
             )));
         }
-        for (index, bucket) in buckets.into_iter().enumerate() {
-            self.mark_restored(bucket, times.get(index).copied()).await.map_err(unavailable)?;
+        for (index, bucket) in buckets.iter().enumerate() {
+            self.store_mark(bucket.clone(), times.get(index).copied()).await.map_err(unavailable)?;
         }
-        Ok(())
+        try_join_all(buckets.iter().map(|bucket| self.sync_mark(bucket))).await.map(drop).map_err(unavailable)
     }
 
     /// Tells another region of each mark and each renewal once.
@@ -89,11 +87,47 @@ impl Regions {
         }
     }
 
-    /// Asks all live members, because a new mark takes seconds to reach this node.
-    pub(super) async fn marked(&self, among: &Patterns) -> BTreeSet<BucketName> {
-        let ask = |node| tokio::time::timeout(SETTINGS_TIMEOUT, self.marks_of(node, among));
+    /// Asks all live members, because a new mark takes seconds to reach this node. Fails unless a majority answers.
+    pub(super) async fn marked(&self, among: &Patterns) -> Result<BTreeSet<BucketName>, ControlError> {
+        let ring = self.cluster.serving_ring().map_err(|not| invalid(not.reason))?;
+        let ask = |node| async move {
+            let marks = tokio::time::timeout(SETTINGS_TIMEOUT, self.marks_of(node, among)).await.ok()??;
+            Some((node, marks))
+        };
         let answers = join_all(self.live_members().into_iter().map(ask)).await;
-        answers.into_iter().flat_map(|answer| answer.ok().flatten().unwrap_or_default()).collect()
+        let answers = BTreeMap::from_iter(answers.into_iter().flatten());
+        if !ring.has_majority_in(&answers.keys().copied().collect()) {
+            return Err(invalid(LinkError::UnreachableMembers));
+        }
+        Ok(answers.into_values().flatten().collect())
+    }
+
+    /// Afterwards this node and a majority of the members have the same mark.
+    async fn sync_mark(&self, bucket: &BucketName) -> Result<(), ControlError> {
+        self.bucket_config.confirm_majority(bucket).await.map_err(|error| match error {
+            ControlError::Waiting(_) => ControlError::Waiting(format!(
+                "{} reaches no majority of the members, which restores and imports need for the mark of {}",
+                self.cluster.config.name,
+                bucket.label()
+            )),
+            other => other,
+        })
+    }
+
+    async fn store_mark(&self, bucket: BucketName, at: Option<WallTime>) -> Result<(), ControlError> {
+        let marked = self.cluster.store.settings().restored_at(&bucket);
+        if marked.is_some() && marked >= at {
+            return Ok(());
+        }
+        let now = self.cluster.expiry_time().now;
+        // A mark in the future would make every repetition fail.
+        let at = at.map_or(now, |at| at.min(now));
+        let changes = Changes::from([(AnySetting::RESTORED.to_owned(), Some(at.0.to_string()))]);
+        match self.cluster.store.change(move |store| store.set(&bucket, &changes, now)).await {
+            Ok(_) => Ok(()),
+            Err(SetError::Invalid(error)) => Err(invalid(error)),
+            Err(SetError::Store(error)) => Err(internal(error)),
+        }
     }
 
     fn dated_marks(&self, among: &Patterns) -> Vec<(BucketName, WallTime)> {

@@ -106,7 +106,7 @@ impl Regions {
         if used.options.may_be_incomplete {
             return Err(invalid(LinkError::UnreachableMembers));
         }
-        Ok(Inventory { profile, used: used.body.into_iter().collect(), restored: self.marked(buckets).await })
+        Ok(Inventory { profile, used: used.body.into_iter().collect(), restored: self.marked(buckets).await? })
     }
 
     /// What this region and the requested region hold.

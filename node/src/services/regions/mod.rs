@@ -33,6 +33,7 @@ use self::sender::Sender;
 use self::uploads::Uploads;
 use crate::cluster::Cluster;
 use crate::runtime::lock;
+use crate::services::bucket_config::BucketConfig;
 use crate::services::coordinator::Coordinator;
 use crate::support::proposer::LayoutProposer;
 use crate::support::region::Remote;
@@ -46,6 +47,7 @@ pub struct Regions {
     coordinator: Arc<Coordinator>,
     proposer: Arc<LayoutProposer>,
     security: Arc<Security>,
+    bucket_config: Arc<BucketConfig>,
     /// Dropping the guard ends the sender's task.
     senders: Mutex<BTreeMap<RegionName, (Arc<Sender>, DropGuard)>>,
 }
@@ -56,9 +58,18 @@ impl Regions {
         coordinator: Arc<Coordinator>,
         proposer: Arc<LayoutProposer>,
         security: Arc<Security>,
+        bucket_config: Arc<BucketConfig>,
     ) -> Arc<Regions> {
         let uploads = Uploads::new(cluster.config.memory.background_sends / 2);
-        Arc::new(Regions { uploads, cluster, coordinator, proposer, security, senders: Mutex::default() })
+        Arc::new(Regions {
+            uploads,
+            cluster,
+            coordinator,
+            proposer,
+            security,
+            bucket_config,
+            senders: Mutex::default(),
+        })
     }
 
     /// Starts and ends senders as the links change, and drops abandoned uploads.

@@ -56,6 +56,15 @@ impl Security {
         self.audit_and_spread(caller, &act, applied).await
     }
 
+    /// The caller needs the permission `admin`.
+    ///
+    /// # Errors
+    /// TLS is off, or this node may have missed changes of users.
+    pub async fn removed_users(&self) -> Result<Vec<UserName>, AccessError> {
+        let (tls_state, _) = self.wait_until_changeable().await?;
+        Ok(tls_state.parts.store.current().state.access.removed_users().cloned().collect())
+    }
+
     async fn audit_and_spread(
         &self,
         caller: &Caller,

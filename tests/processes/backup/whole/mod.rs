@@ -1,9 +1,11 @@
 //! Whole restore points have each transaction completely or not at all.
 
+mod names;
 mod outages;
 mod points;
 mod splits;
 mod stops;
+mod workers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

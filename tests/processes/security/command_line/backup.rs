@@ -10,7 +10,7 @@ use super::secret_file;
 use crate::security::WITHIN;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_user_returns_with_its_password_and_role_only_if_the_restore_asks_for_users() {
+async fn a_removed_user_returns_with_its_password_and_role_only_if_the_restore_names_the_user() {
     let cluster = Cluster::start_secure(1).await;
     let root = Starling::of(&cluster);
     let password = secret_file(&root, "password", "correct horse\n");
@@ -35,12 +35,14 @@ async fn a_removed_user_returns_with_its_password_and_role_only_if_the_restore_a
     let costly = AccessCommand::RestoreUser { user: "alice".parse().unwrap(), roles, password_hash, replaces: true };
     let refused = control.ask_access(call::change_access(costly), WITHIN).await.unwrap_err().to_string();
     assert!(refused.contains("password hash") && !refused.contains("hush"), "{refused}");
-    let users = root.json(0, &["user", "list"]);
-    assert_eq!(Vec::from_iter(list(&users["users"]).iter().map(|user| text(&user["name"]))), ["root"]);
+    assert_eq!(user_names(&root), ["root"]);
 
     root.json(0, &["backup", "create", target, "--bucket", "carts"]);
     let notes = root.json(0, &["restore", target, "--users", "-y"])["notes"].to_string();
     assert!(notes.contains(&format!("older point of {}", text(&with_users["closed"]))), "{notes}");
+    assert!(notes.contains("`--revive-user alice`"), "{notes}");
+    assert_eq!(user_names(&root), ["root"]);
+    root.json(0, &["restore", target, "--users", "--revive-user", "alice"]);
     let alice = json!({"user": "alice", "method": "password", "roles": ["carts"], "grants": ["read:carts"]});
     assert_eq!(root.json(0, &["whoami", "--user", "alice", "--password-file", &password]), alice);
 
@@ -67,4 +69,67 @@ async fn a_restore_fails_at_its_end_if_the_cluster_refuses_a_role() {
     }
     let restored = root.run(&["restore", &target, "--users"]);
     assert!(restored.code == Some(1) && restored.stderr.contains("but not role carts"), "{}", restored.stderr);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_gets_no_user_that_a_later_point_lacks_or_that_it_has_removed() {
+    let (old_cluster, new_cluster) = tokio::join!(Cluster::start_secure(1), Cluster::start_secure(1));
+    let [old, new] = [&old_cluster, &new_cluster].map(Starling::of);
+    let target = old.home().join("backup").display().to_string();
+    for user in ["alice", "bob", "carol"] {
+        old.json(0, &["user", "add", user, "--role", "reader"]);
+    }
+    let point = old.json(0, &["backup", "create", &target]);
+    old.json(0, &["user", "remove", "alice"]);
+    old.json(0, &["backup", "create", &target]);
+    let restore = ["restore", &target, "--users", "--at", text(&point["closed"])];
+
+    new.json(0, &restore);
+    assert_eq!(user_names(&new), ["root", "bob", "carol"]);
+    new.json(0, &["user", "remove", "bob"]);
+    new.json(0, &[&restore[..], &["--replace", "-y"]].concat());
+    assert_eq!(user_names(&new), ["root", "carol"]);
+    new.json(0, &[&restore[..], &["--revive-user", "alice"]].concat());
+    assert_eq!(user_names(&new), ["root", "alice", "carol"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_by_a_user_who_may_not_read_the_names_restores_into_another_cluster_only_on_request() {
+    let (old_cluster, new_cluster) = tokio::join!(Cluster::start_secure(1), Cluster::start_secure(1));
+    let [old, new] = [&old_cluster, &new_cluster].map(Starling::of);
+    let password = secret_file(&old, "password", "correct horse\n");
+    old.json(0, &["role", "set", "backup", "read:stock", "list:stock", "settings:stock"]);
+    old.json(0, &["user", "add", "alice", "--role", "backup", "--new-password-file", &password]);
+    let target = old.home().join("backup").display().to_string();
+    let create = ["backup", "create", &target, "--bucket", "stock", "--user", "alice", "--password-file", &password];
+    let delivery = |name| ["transact", "--name", name, "--add", "stock", "figs", "5"];
+    old.json(0, &delivery("monday"));
+
+    let created = old.run(&create);
+    assert!(created.code == Some(0) && created.stderr.contains("lacks the names"), "{}", created.stderr);
+    old.json(0, &["restore", &target]);
+    assert!(text(&new.error(1, &["restore", &target])["message"]).contains("`--allow-missing-names`"));
+    assert_eq!(new.json(0, &["restore", &target, "--dry-run", "--allow-missing-names"])["created"], 1);
+
+    // Without `settings` on `$transactions`, each cut scans the names.
+    old.json(0, &["role", "set", "backup", "read:*", "list:*", "settings:stock"]);
+    old.json(0, &create);
+    new.json(0, &["restore", &target, "--dry-run"]);
+    old.json(0, &delivery("tuesday"));
+    old.json(0, &create);
+    new.json(0, &["restore", &target]);
+    for name in ["monday", "tuesday"] {
+        assert!(text(&new.error(4, &delivery(name))["message"]).contains("before a restore"));
+    }
+
+    // A point must not inherit the claim of its parent to have the names.
+    old.json(0, &["role", "set", "backup", "read:stock", "list:stock", "settings:stock"]);
+    old.json(0, &delivery("wednesday"));
+    old.json(0, &create);
+    let refused = new.error(1, &["restore", &target, "--replace", "-y"]);
+    assert!(text(&refused["message"]).contains("`--allow-missing-names`"), "{refused}");
+}
+
+fn user_names(starling: &Starling) -> Vec<String> {
+    list(&starling.json(0, &["user", "list"])["users"]).iter().map(|user| text(&user["name"]).to_owned()).collect()
 }

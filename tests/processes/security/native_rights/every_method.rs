@@ -169,6 +169,8 @@ impl Right {
         match request.name().strip_prefix("ControlService.").unwrap() {
             "whoami" | "oidc_login" | "layout" | "settings" | "time" | "former_cluster_ids" | "lacks_majority"
             | "sync_bucket" | "index_definitions" | "bucket_overview" | "last_cut" | "lacks_bucket" => Right::Login,
+            "is_marked" | "shows_names" => Right::Login,
+            "removed_users" => Right::Admin,
             "has_run_transactions" => Right::List,
             // The reply has the refusals that depend on what changes. `overwriting.rs` tests them.
             "ensure_overwriting" => Right::Login,

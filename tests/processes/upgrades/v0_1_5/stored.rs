@@ -134,7 +134,7 @@ async fn restore(target: &str, whole_points: u64) -> Cluster {
     let starling = Starling::of(&cluster);
     let verified = starling.json(0, &["backup", "verify", target]);
     assert_eq!(verified["generations"][0]["whole_points"], whole_points, "{verified}");
-    starling.json(0, &["restore", target, "--whole"]);
+    starling.json(0, &["restore", target, "--whole", "--allow-missing-names"]);
     cluster
 }
 
