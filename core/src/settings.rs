@@ -16,6 +16,7 @@
 //! keeps its register forever. Otherwise a merge could bring the old value back.
 
 mod any_setting;
+mod catch_up;
 mod overwriting;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use self::any_setting::{AnySetting, SettingError};
+pub use self::catch_up::{CatchUp, Fetch, Progress};
 pub use self::overwriting::Types;
 use crate::codec;
 use crate::coordinate::{MAX_OBJECT_BYTES, ObjectLimits};

@@ -21,6 +21,7 @@ impl Cluster {
         while !self.tasks.stopping.is_cancelled() {
             lock(&self.stalls).tick(Instant::now());
             self.update_down_since();
+            self.review_settings();
             let standing = self.standing();
             if let Some(reason) = exclusion.update(&standing, Instant::now()) {
                 tracing::error!(reason, "this node does not serve");

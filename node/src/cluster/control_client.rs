@@ -52,6 +52,10 @@ impl Cluster {
         let (control, hello) = self.control_and_hello_at(address).await?;
         anyhow::ensure!(hello.cluster == Some(cluster), "a node of another cluster answers at {address}");
         let theirs = control.ask(call_within(SETTINGS_TIMEOUT), &call::settings()).await?;
+        // A node whose disk is full or slow can still learn that it lacks nothing.
+        if theirs == *self.store.settings() {
+            return Ok(());
+        }
         Ok(self.store.change(move |store| store.learn_settings(&theirs)).await?)
     }
 

@@ -75,21 +75,19 @@ impl Cluster {
     /// directory, the directory is retired before the node serves (R3).
     pub async fn introduce(self: Arc<Self>) {
         let links = self.links.all(Class::Peer);
+        if !links.is_empty() {
+            self.review_settings();
+        }
         let introductions = join_all(links.iter().map(|link| self.introduce_to(link)));
         drop(tokio::time::timeout(INTRODUCTION_TIMEOUT, introductions).await);
         self.allow_serving();
     }
 
-    /// Waits for the first connection attempt, then fetches the peer's bucket settings. With gossip alone, this node
-    /// could serve its first writes with an outdated TTL.
+    /// Waits for the first connection attempt, then for the bucket settings of the connected peers.
     async fn introduce_to(&self, link: &Link) {
         // The sender lives as long as the link.
         drop(link.tried.subscribe().wait_for(|tried| *tried).await);
-        let Some(cluster) = self.store.cluster().filter(|_| link.is_connected()) else { return };
-        for address in self.addresses_of(link.node) {
-            let Err(error) = self.merge_settings_from(&address, cluster).await else { return };
-            tracing::debug!(peer = %link.node, %error, "cannot fetch a peer's settings");
-        }
+        self.wait_for_settings(|catch_up| !catch_up.is_fetching()).await;
     }
 
     /// Returns once the cluster has another id. Connections made under the old id are then closed.
@@ -224,6 +222,7 @@ impl Cluster {
         loop {
             let Connection { client, calls, liveness, run, cluster } = &mut connection;
             link.connect(client.clone(), liveness, run.nonce);
+            self.note_change_of(link);
             let ping = || client.clock(call_within(SILENCE), ().into());
             let dial = || self.dial(link).map(|dialled| dialled.ok().flatten());
             let is_witness = link.class == Class::Peer;
@@ -237,13 +236,22 @@ impl Cluster {
                 replacement = liveness.replacement(ping, dial) => Some(replacement),
             };
             let Some(replacement) = replacement else { break };
+            self.note_change_of(link);
             let peer = self.name_of(link.node);
             tracing::warn!(%peer, class = ?link.class, "a connection did not answer; a new one does");
             let Connection { calls, liveness, .. } = mem::replace(&mut connection, replacement);
             self.tasks.spawn_until_stopped(async move { liveness.finish(calls).await });
         }
         link.disconnect();
+        self.note_change_of(link);
         tracing::debug!(peer = %link.node, class = ?link.class, "disconnected");
+    }
+
+    /// The regular reviews of settings could miss a short interruption, and would begin a fetch late.
+    fn note_change_of(self: &Arc<Self>, link: &Link) {
+        if link.class == Class::Peer {
+            self.review_settings();
+        }
     }
 
     /// Reads the peer's clock from time to time. Never returns.

@@ -1,7 +1,8 @@
 //! The cluster as this node knows it: the ring, who is alive, and the connections to the other members.
 //!
 //! [`standing`] says whether this node may serve. `dialler.rs` keeps the connections, `addresses.rs` knows where the other
-//! nodes are, `layout_log.rs` adopts new rings, and `watermarks.rs` notices old copies.
+//! nodes are, `layout_log.rs` adopts new rings, and `watermarks.rs` notices old copies. `settings_catch_up.rs` fetches
+//! missed bucket settings.
 
 mod addresses;
 mod advertised_address;
@@ -20,6 +21,7 @@ mod peer_health;
 pub mod quorum_upgrade;
 mod ranking;
 mod recent_calls;
+mod settings_catch_up;
 pub mod standing;
 mod tables;
 mod watermarks;
@@ -34,6 +36,7 @@ use arc_swap::ArcSwap;
 use starling_core::expiry::ExpiryTime;
 use starling_core::ids::NodeId;
 use starling_core::ring::Ring;
+use starling_core::settings::CatchUp;
 use starling_core::wall::{ClockSkew, WallTime};
 use starling_gossip::{Peer, Standing, View};
 use starling_proto::compat::releases;
@@ -81,6 +84,8 @@ pub struct Cluster {
     excluded: watch::Sender<Option<String>>,
     /// True once the peers have had the time to check this run.
     introduced: watch::Sender<bool>,
+    /// Whether this node can have missed a change of bucket settings.
+    settings_catch_up: watch::Sender<CatchUp>,
     witness: LivingWitness,
     upgrade: UpgradeState,
     stalls: Mutex<Stalls>,
@@ -112,6 +117,7 @@ impl Cluster {
             drained: AtomicBool::new(false),
             excluded: watch::Sender::new(None),
             introduced: watch::Sender::new(false),
+            settings_catch_up: watch::Sender::new(CatchUp::default()),
             witness: LivingWitness::default(),
             upgrade: UpgradeState::new(store.recorded_features(), !store.hints().is_empty()),
             stalls: Mutex::new(Stalls::new(Instant::now())),

@@ -36,7 +36,8 @@ impl Coordinator {
         if ring.epoch() != epoch {
             return Err(Failure::Refused(Refusal::OtherLayout));
         }
-        let request = &Request { ring, fences: self.cluster.store.fences(), deadline, trace: Trace::random() };
+        let request =
+            &Request { ring, fences: self.cluster.store.fences(), deadline, trace: Trace::random(), distrusted: None };
         let mut aborts = BTreeMap::new();
         for (key, Owner { attempt, home, .. }) in intents {
             aborts.insert(attempt, Call { key: home, step: Step::Abort { attempt, key }, may_wait: false });

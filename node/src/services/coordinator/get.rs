@@ -61,7 +61,8 @@ impl Coordinator {
     ///
     /// # Errors
     /// [`RequestError`].
-    pub async fn get(self: Arc<Self>, request: Request, get: GetRequest) -> Result<Found, RequestError> {
+    pub async fn get(self: Arc<Self>, mut request: Request, get: GetRequest) -> Result<Found, RequestError> {
+        self.learn_settings(&mut request).await;
         let (began, key) = (Instant::now(), get.key.clone());
         let found = Arc::clone(&self).read(request, get).await;
         self.reads.note(began.elapsed());

@@ -30,8 +30,13 @@ impl Coordinator {
         max_bytes: usize,
     ) -> Result<GetReply, RequestError> {
         // A drained node begins no ordinary request, but still shows its copies.
-        let request =
-            Request { ring: self.cluster.serving_ring()?, fences: self.cluster.store.fences(), deadline, trace };
+        let request = Request {
+            ring: self.cluster.serving_ring()?,
+            fences: self.cluster.store.fences(),
+            deadline,
+            trace,
+            distrusted: None,
+        };
         let mapping = self.key_mapping(&request, key.bucket()).await?;
         let wanted = mapping.stored_key(&key)?;
         let own = self.cluster.store.read(move |store| store.get(&wanted)).await.map_err(request_error)?;

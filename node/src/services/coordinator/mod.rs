@@ -120,9 +120,16 @@ pub struct Request {
     pub deadline: Instant,
     /// The trace under which every node logs this request.
     pub trace: Trace,
+    /// The peers that may know newer bucket settings than this request uses. None while this node is current.
+    pub(crate) distrusted: Option<Arc<BTreeSet<NodeId>>>,
 }
 
 impl Request {
+    /// Whether a write has to treat this peer as down, even if the peer returns during the request.
+    fn distrusts(&self, peer: NodeId) -> bool {
+        self.distrusted.as_ref().is_some_and(|peers| peers.contains(&peer))
+    }
+
     /// The GC rounds that had ended in the key's partition at the start.
     fn gc_fence_of(&self, key: &ObjectKey) -> GcFence {
         self.fences.over(self.ring.epoch(), self.ring.read().partition_of(key))
@@ -175,7 +182,17 @@ impl Coordinator {
         let now = Instant::now();
         self.lead_timer.renew(now, READ_SILENCE);
         let deadline = answer_by(deadline, now).min(now + self.cluster.config.request_timeout);
-        Ok(Request { ring, fences: self.cluster.store.fences(), deadline, trace })
+        Ok(Request { ring, fences: self.cluster.store.fences(), deadline, trace, distrusted: None })
+    }
+
+    /// Call this before a request reads the settings of its bucket. If this node may have missed a change, it first
+    /// asks the peers that answer, for at most half of the request's time.
+    pub(crate) async fn learn_settings(&self, request: &mut Request) {
+        request.distrusted = if self.cluster.has_current_settings() {
+            None
+        } else {
+            Some(Arc::new(Box::pin(self.cluster.catch_up_on_settings(request.time_left() / 2)).await))
+        };
     }
 
     /// Begins a request that `peer` has forwarded. The usual margin before the deadline is too short for a distant peer.
@@ -294,7 +311,9 @@ impl Task {
     /// Whether the node is believed to be down, and when it counts as slow.
     fn candidate(&self, cluster: &Cluster, node: NodeId) -> Candidate {
         let link = cluster.links.get(node, Class::Peer);
-        let believed_down = !cluster.is_available(node) || link.as_ref().is_some_and(|link| link.is_silent());
+        let believed_down = !cluster.is_available(node)
+            || link.as_ref().is_some_and(|link| link.is_silent())
+            || self.request.distrusts(node);
         let times = link.as_ref().zip(self.times).map(|(link, times)| times(link));
         let times = times.filter(|times| self.has_budget || times.silence().is_silent(self.begun));
         let usual = times.map(|times| times.latency.slow_after().min(MAX_HEDGE_DELAY));

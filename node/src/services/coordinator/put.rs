@@ -74,10 +74,11 @@ impl Coordinator {
     /// [`RequestError`].
     pub async fn put(
         self: Arc<Self>,
-        request: Request,
+        mut request: Request,
         put: PutRequest,
         present: Option<PresentExpiry>,
     ) -> Result<PutReply, RequestError> {
+        self.learn_settings(&mut request).await;
         let put = self.validate(put)?;
         let (began, deadline, bytes) = (Instant::now(), request.deadline, put.value.size());
         let wait = RegionWait::of(&put);
@@ -95,8 +96,13 @@ impl Coordinator {
     ///
     /// # Errors
     /// [`RequestError`].
-    pub async fn put_forwarded(self: Arc<Self>, request: Request, put: PutRequest) -> Result<PutReply, RequestError> {
+    pub async fn put_forwarded(
+        self: Arc<Self>,
+        mut request: Request,
+        put: PutRequest,
+    ) -> Result<PutReply, RequestError> {
         self.check_forwarded(&request, &put)?;
+        self.learn_settings(&mut request).await;
         let put = self.mark_if_delayed(&request, put, self.cluster.end_of_recent_stall());
         self.route(&mut self.begin_route(Origin::Peer, request, put)?, None).await
     }

@@ -165,7 +165,8 @@ impl Coordinator {
     where
         F: Future<Output = Result<WithOptions<T>, RpcError>>,
     {
-        let link = self.cluster.links.get(to, Class::Peer).ok_or(Failure::Unreachable)?;
+        let link = self.cluster.links.get(to, Class::Peer).filter(|_| !request.distrusts(to));
+        let link = link.ok_or(Failure::Unreachable)?;
         let call = |client: Arc<PeerClient>, mut context: CallContext| {
             // This node stops waiting after `patience`, but the primary may continue until the deadline.
             context.deadline = request.deadline;

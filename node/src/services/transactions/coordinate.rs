@@ -43,10 +43,11 @@ impl Transactions {
     /// Unless the error says that the outcome is unknown, this call has changed nothing.
     pub async fn transact(
         self: &Arc<Self>,
-        request: Request,
+        mut request: Request,
         user: Option<&str>,
         asked: TransactRequest,
     ) -> Result<TransactOutcome, RequestError> {
+        self.coordinator.learn_settings(&mut request).await;
         let id = asked.request_id;
         let sent_as = if asked.first_attempt || id.date().is_none() { Attempt::First } else { Attempt::Retry };
         let is_named = asked.name.is_some();

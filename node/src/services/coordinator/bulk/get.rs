@@ -83,10 +83,11 @@ impl Coordinator {
     /// The request exceeds a limit, or the node is overloaded.
     pub async fn get_many(
         self: Arc<Self>,
-        request: Request,
+        mut request: Request,
         gets: Vec<GetRequest>,
     ) -> Result<Results<Found>, RequestError> {
         check_count(gets.len())?;
+        self.learn_settings(&mut request).await;
         let admitted = self.admission.admit_bulk(gets.len() * KEY_OVERHEAD)?;
         let keys = self.plan_reads(&request, gets);
         let mut bulk = BulkRead { coordinator: &self, request: &request, admitted, keys, bytes: 0 };

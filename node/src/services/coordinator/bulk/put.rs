@@ -64,7 +64,7 @@ impl Coordinator {
         // Only a lone value may be so large that admission control cannot count it both in a bulk and as a single write.
         match <[PutRequest; 1]>::try_from(puts) {
             Ok([only]) => Ok(vec![self.put(request, only, None).boxed().await]),
-            Err(puts) => self.write_many(Origin::Client, &request, puts).await,
+            Err(puts) => self.write_many(Origin::Client, request, puts).await,
         }
     }
 
@@ -97,7 +97,7 @@ impl Coordinator {
         puts: Vec<PutRequest>,
     ) -> Result<Results<PutReply>, RequestError> {
         check_puts(&puts)?;
-        self.write_many(Origin::Peer, &request, puts).await
+        self.write_many(Origin::Peer, request, puts).await
     }
 
     async fn separate_ids(
@@ -114,9 +114,11 @@ impl Coordinator {
     async fn write_many(
         self: &Arc<Self>,
         origin: Origin,
-        request: &Request,
+        mut request: Request,
         puts: Vec<PutRequest>,
     ) -> Result<Results<PutReply>, RequestError> {
+        self.learn_settings(&mut request).await;
+        let request = &request;
         let waits: Vec<_> = puts.iter().filter(|_| origin == Origin::Client).map(RegionWait::of).collect();
         let mut results = Vec::with_capacity(puts.len());
         for (puts, memory) in self.split_into_rounds(request, puts).await? {
