@@ -76,6 +76,19 @@ export async function report(target, signal, timeout) {
 }
 
 /**
+ * A report of bucket settings. If the node reaches no majority, the result has the node's own settings, and `mayBeStale`.
+ * @param {string} target
+ * @param {AbortSignal} signal
+ */
+export async function settingsReport(target, signal) {
+  const parameter = "allow_minority=true";
+  const answer = await report(target, signal);
+  if (!answer.error?.includes(parameter)) return answer;
+  const ofMinority = await report(`${target}${target.includes("?") ? "&" : "?"}${parameter}`, signal);
+  return { ...ofMinority, mayBeStale: true };
+}
+
+/**
  * Calls DynamoDB's API with the browser's login. That API has its own format for errors. A browser may resend a request
  * whose connection breaks, so a write needs a `requestId`.
  */

@@ -1,6 +1,6 @@
 // The data browser: the overview of all buckets, or one bucket with its rows, its indexes and the selected object.
 
-import { report, url } from "./api.js";
+import { report, settingsReport, url } from "./api.js";
 import { TYPES } from "./bucket-types.js";
 import {
   BUCKET_TYPES,
@@ -110,7 +110,7 @@ export async function refresh(round, signal, isPaused) {
   if (key !== route.key) return location.replace(dataLink({ ...route, key }));
   await objectView.refresh(signal);
   // Without an object, this request is the one that notices a node that has gone.
-  rules = await report("v1/buckets", signal);
+  rules = await settingsReport("v1/buckets", signal);
   const reload = () => Promise.all([loadKeys(signal), objectView.refresh(signal)]);
   const followed = { ...route, prefix: feedPrefix(route) };
   if (route.bucket && rules.value && !isPaused) followFeed(followed, rules.value, reload, signal);
@@ -166,7 +166,8 @@ function draw() {
   if (byId("bucket").value !== selected) byId("bucket").value = selected;
   byId("new-key").hidden = !mayWriteAny() || holdsItems(route);
   statement.offer(listedBuckets().flatMap((listed) => (holdsItems(listed) ? listed.bucket : [])));
-  render(byId("bucket-rules"), route.bucket && rules.value && describeRules(rules.value));
+  const doubt = rules.mayBeStale ? " (may be out of date: the node reaches no majority)" : "";
+  render(byId("bucket-rules"), route.bucket && rules.value && describeRules(rules.value) + doubt);
   render(byId("keys"), route.bucket ? [remarks(), keyList(), pages()] : listingProblem());
   overview.show(route.bucket ? null : listedBuckets());
   drawFeedNote(route, rules.value);

@@ -1,6 +1,6 @@
 // The overview of all buckets and tables, largest first. `starling bucket list` shows the same report.
 
-import { report } from "./api.js";
+import { settingsReport } from "./api.js";
 import { bucketId, bucketOf } from "./buckets.js";
 import { printable, utf8 } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
@@ -43,7 +43,7 @@ const SIBLINGS = {
 const card = /** @type {HTMLElement} */ (byId("overview"));
 const filter = /** @type {HTMLInputElement} */ (byId("overview-filter"));
 
-/** @type {{value?: {overview?: Overview}, error?: string, at: number}} */
+/** @type {{value?: {overview?: Overview}, error?: string, mayBeStale?: boolean, at: number}} */
 let latest = { at: -Infinity };
 /** @type {Bucket[]} */
 let listed = [];
@@ -70,7 +70,7 @@ export function show(buckets) {
 /** @param {AbortSignal} signal */
 export async function refresh(signal) {
   if (isFresh()) return;
-  const answer = await report("v1/buckets?overview=true", signal, undefined);
+  const answer = await settingsReport("v1/buckets?overview=true", signal);
   latest = { ...answer, at: performance.now() };
   draw();
 }
@@ -89,6 +89,7 @@ function draw() {
     byId("overview-title"),
     heading(overview ? plural(rows.length, "bucket") : "Buckets", age && `largest first, sampled ${age} ago`),
     latest.error && notice("warn", latest.error),
+    latest.mayBeStale && notice("warn", "The node reaches no majority, so rules and settings may be out of date."),
     missing ? notice("warn", `The sample lacks ${plural(missing, "partition")}, so the sizes may be too low.`) : null,
   );
   render(byId("overview-rows"), latest.value || latest.error ? matching(rows) : empty("Loading…"));

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use starling_client::ClientError;
-use starling_tests::{Cluster, Starling, eventually, level, list, text, texts};
+use starling_tests::{Cluster, Http, Starling, eventually, level, list, text, texts};
 use tokio::task::JoinSet;
 
 use crate::network_partition::wait_seen;
 
 /// The settings of a bucket, as one node sees them.
 fn settings_on(starling: &Starling, cluster: &Cluster, index: usize, bucket: &str) -> Value {
-    let shown = starling.json(0, &["bucket", "show", bucket, "--node", cluster.address(index)]);
+    let shown = starling.json(0, &["bucket", "show", bucket, "--allow-minority", "--node", cluster.address(index)]);
     let settings = list(&shown["settings"]).iter();
     settings.map(|setting| (text(&setting["setting"]).to_owned(), setting["value"].clone())).collect()
 }
@@ -104,6 +104,89 @@ async fn a_node_that_is_cut_off_changes_no_setting_unless_the_request_allows_a_m
     Starling::of_node(&cluster, 1).json(0, &["bucket", "set", "carts", "--max-siblings", "2"]);
     cluster.heal();
     wait_for_settings(&starling, &cluster, &[1, 2, 3], &json!({"r": "one", "w": "one", "max_siblings": "2"})).await;
+}
+
+fn set_ttl(cluster: &Cluster, ttl: &str) {
+    Starling::of_node(cluster, 1).json(0, &["bucket", "set", "carts", "--ttl", ttl]);
+}
+
+/// Puts new keys without a pause, and returns the first key that is acknowledged.
+async fn first_acknowledged(http: Http) -> String {
+    let attempts = async {
+        let mut attempt = 0;
+        loop {
+            attempt += 1;
+            if http.put(&format!("/buckets/carts/keys/k{attempt}"), "figs").await.status == 204 {
+                return format!("k{attempt}");
+            }
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(90), attempts).await.expect("no put was acknowledged")
+}
+
+async fn assert_never_expires(cluster: &Cluster, key: String) {
+    let carts = cluster.patient_client().await.bucket("carts").unwrap();
+    let found =
+        eventually("the key is read", || async { carts.get(key.clone()).await.map_err(|it| it.to_string()) }).await;
+    assert_eq!((texts(&found), found.expires(0)), (vec!["figs".to_owned()], None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_restarts_alone_learns_a_missed_ttl_before_it_acknowledges_a_write() {
+    let mut cluster = Cluster::start(3).await;
+    set_ttl(&cluster, "1h");
+    cluster.kill(3);
+    set_ttl(&cluster, "never");
+    cluster.kill_all();
+    cluster.restart(3).await;
+    let put = tokio::spawn(first_acknowledged(cluster.http(3)));
+    cluster.restart(2).await;
+    assert_never_expires(&cluster, put.await.unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_frozen_learns_a_missed_ttl_before_it_acknowledges_a_write() {
+    let mut cluster = Cluster::start(3).await;
+    set_ttl(&cluster, "1h");
+    cluster.pause(3);
+    wait_seen(&cluster, &[1, 2], &[3], false).await;
+    let put = tokio::spawn(first_acknowledged(cluster.http(3)));
+    set_ttl(&cluster, "never");
+    cluster.resume(3);
+    assert_never_expires(&cluster, put.await.unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_cut_off_learns_a_missed_ttl_before_it_acknowledges_a_write() {
+    let cluster = Cluster::start_with_relay(3).await;
+    set_ttl(&cluster, "1h");
+    cluster.cut(&[3]);
+    wait_seen(&cluster, &[1, 2], &[3], false).await;
+    wait_seen(&cluster, &[3], &[1, 2], false).await;
+    set_ttl(&cluster, "never");
+    let put = tokio::spawn(first_acknowledged(cluster.http(3)));
+    cluster.heal();
+    assert_never_expires(&cluster, put.await.unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_majority_shows_its_settings_only_if_the_request_allows_a_minority() {
+    let mut cluster = Cluster::start(3).await;
+    set_ttl(&cluster, "1h");
+    cluster.kill_all();
+    cluster.restart(3).await;
+    let starling = Starling::of_node(&cluster, 3);
+    let http = cluster.http(3);
+    for command in [&["bucket", "show", "carts"][..], &["bucket", "list"]] {
+        assert!(text(&starling.error(1, command)["message"]).contains("--allow-minority"));
+        assert!(starling.json(0, &[command, &["--allow-minority"]].concat()).to_string().contains("3600000"));
+    }
+    for path in ["/v1/buckets", "/v1/buckets/carts", "/buckets/carts/props"] {
+        http.get(path).await.expect_saying(503, "allow_minority=true");
+        http.get(&format!("{path}?allow_minority=true")).await.expect_saying(200, "3600");
+    }
+    cluster.restart(2).await;
+    starling.json(0, &["bucket", "show", "carts"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -28,7 +28,7 @@ fn sizes_of(overview: &Value) -> Vec<Value> {
 /// Waits until no partition is missing.
 async fn complete_sizes(starling: &Starling) -> Vec<Value> {
     eventually("all partitions are sampled", || async {
-        let sizes = starling.json(0, &["bucket", "list"])["overview"].clone();
+        let sizes = starling.json(0, &["bucket", "list", "--allow-minority"])["overview"].clone();
         if sizes["missing_partitions"] == 0 { Ok(sizes_of(&sizes)) } else { Err(sizes.to_string()) }
     })
     .await

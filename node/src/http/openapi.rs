@@ -89,8 +89,10 @@ fn operation(declaration: &Declaration, schema: &Schema) -> Value {
     }
     let parameters = match declaration.parameters {
         Parameters::None => vec![],
-        Parameters::Bucket => vec![component("parameters/bucket"), component("parameters/typeInQuery")],
-        Parameters::Overview => vec![component("parameters/overview")],
+        Parameters::Bucket => {
+            ["parameters/bucket", "parameters/typeInQuery", "parameters/allow_minority"].map(component).into()
+        }
+        Parameters::Overview => ["parameters/overview", "parameters/allow_minority"].map(component).into(),
         Parameters::Key => {
             ["parameters/bucketInQuery", "parameters/typeInQuery", "parameters/keyInQuery"].map(component).into()
         }

@@ -42,6 +42,7 @@ pub async fn ring(State(api): State<Arc<Api>>) -> Answer {
 
 pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, uri: Uri) -> Answer {
     let wants_overview = Query::of(&uri).switch("overview")?.unwrap_or(false);
+    check_settings(&api, &uri).await?;
     let (ring, rights) = (known_ring(&api)?, api.node.security.rights(&who.caller));
     let layout = ring.read().with_rules_of(|bucket| rights.sees(bucket));
     let settings = api.node.cluster.store.settings().only_of(|bucket| rights.sees(bucket));
@@ -54,8 +55,20 @@ pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Auth
 }
 
 pub async fn bucket(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
-    let (bucket, ring, settings) = (bucket_of(&uri)?, known_ring(&api)?, api.node.cluster.store.settings());
+    let bucket = bucket_of(&uri)?;
+    check_settings(&api, &uri).await?;
+    let ring = known_ring(&api)?;
+    let settings = api.node.cluster.store.settings();
     Ok(json(&BucketReport::new(ring.read(), &bucket, settings.registers(&bucket), &Names::of_layout(ring.read()))))
+}
+
+/// Fails if this node's settings may be out of date, unless the request allows that.
+pub async fn check_settings(api: &Api, uri: &Uri) -> Result<(), HttpError> {
+    if Query::of(uri).switch("allow_minority")? == Some(true) {
+        return Ok(());
+    }
+    known_ring(api)?;
+    api.node.cluster.require_current_settings().await.map_err(HttpError::unavailable)
 }
 
 /// The node asks itself over a control connection, as it asks the other nodes.

@@ -256,6 +256,12 @@ impl ControlService for Control {
         self.node.cluster.store.settings().only_of(|bucket| rights.sees(bucket) && self.types.include(bucket))
     }
 
+    async fn current_settings(self) -> Result<Settings, ControlError> {
+        let current = self.node.cluster.require_current_settings().await;
+        current.map_err(|stale| ControlError::Invalid(stale.to_string()))?;
+        Ok(self.settings().await)
+    }
+
     async fn change_settings(
         self,
         request: SettingsChange,

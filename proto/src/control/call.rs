@@ -131,6 +131,8 @@ calls! {
     12 => fn transfers() -> Transfers { needs: Metrics }
     /// The settings (other than the replica count and the sibling mode) of the buckets that the caller may see.
     19 => fn settings() -> Settings { needs: Login }
+    /// Like [`settings`], but fails if the node may have missed a change, because it reaches no majority of the members.
+    143 => fn current_settings() -> Result<Settings, ControlError> { needs: Login }
     /// Changes settings of a bucket, except the replica count and the sibling mode, and returns all its settings once
     /// a majority of the members has stored them. The change reaches the other nodes within seconds.
     20 => fn change_settings(change: SettingsChange) [options: SettingsOptions] -> Result<Registers, ControlError> {
@@ -144,8 +146,8 @@ calls! {
     /// Makes a bucket last-write-wins, sets its TTL if one is given, and returns whether anything has changed. Safe to repeat.
     /// The handler checks the permissions for what changes, and writes the audit records.
     50 => fn ensure_overwriting(bucket: BucketName, ttl: Option<Duration>) -> Result<bool, OverwriteError> { needs: Login }
-    /// Call this before staging last-write-wins for a plain bucket. Refuses if the ordered bucket of that name has
-    /// keys. Otherwise the ordered bucket refuses values in that mode, until it is made overwriting too.
+    /// Call this before a plain or an ordered bucket gets last-write-wins. Refuses if the other bucket of that name has
+    /// keys. Otherwise the other bucket refuses values in that mode, until it is made overwriting too.
     120 => fn prepare_overwriting(bucket: BucketName) -> Result<(), ControlError> { needs: Operate }
     /// The secondary indexes of all buckets that the caller may see. The node first catches up with its peers.
     88 => fn index_definitions() -> Result<Vec<(BucketName, Definition)>, ControlError> { needs: Login }

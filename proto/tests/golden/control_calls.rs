@@ -11,6 +11,7 @@ use starling_core::layout::{BucketRules, LayoutChecksum, LayoutVersion};
 use starling_core::name::BucketType;
 use starling_core::options::NoOptions;
 use starling_core::ring::{Epoch, Ring};
+use starling_core::settings::Settings;
 use starling_core::token::Partition;
 use starling_core::transaction::AttemptId;
 use starling_core::wall::WallTime;
@@ -115,6 +116,7 @@ fn size_calls(calls: &mut Examples) {
     calls.add(&call::shows_names(), &true);
     calls.add(&call::lacks_bucket(bucket()), &true);
     calls.add(&call::prepare_overwriting(bucket()), &Ok(()));
+    calls.add(&call::current_settings(), &Ok(Settings::default()));
 }
 
 fn index_calls(calls: &mut Examples) {

@@ -13,7 +13,7 @@ use starling_admin::bucket_overview::Overview;
 use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::units::millis;
-use starling_client::{ControlClient, ErrorKind};
+use starling_client::{ClientError, ControlClient, ErrorKind};
 use starling_core::access::{Need, Rights};
 use starling_core::bucket_type::{RulesSource, TypeProperties};
 use starling_core::change::Change;
@@ -89,13 +89,27 @@ enum BucketCommand {
         /// If the node cannot tell which buckets have keys, list only those with rules or settings
         #[arg(long)]
         allow_incomplete: bool,
+        #[command(flatten)]
+        minority: AllowMinority,
     },
     /// Show the rules and settings of one bucket
     #[command(after_help = "Examples:\n  starling bucket show carts")]
-    Show(BucketArg),
+    Show {
+        #[command(flatten)]
+        bucket: BucketArg,
+        #[command(flatten)]
+        minority: AllowMinority,
+    },
     Set(SetArgs),
     Overwrite(OverwriteArgs),
     Drop(drop::DropArgs),
+}
+
+#[derive(Debug, Clone, Copy, Args)]
+struct AllowMinority {
+    /// Show the node's settings even if it reaches no majority of the members. They may be out of date
+    #[arg(long)]
+    allow_minority: bool,
 }
 
 /// Make a bucket last-write-wins at once, for sessions and caches
@@ -203,10 +217,10 @@ enum Siblings {
 
 pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     match args.command {
-        BucketCommand::List { allow_incomplete } => {
+        BucketCommand::List { allow_incomplete, minority } => {
             let member = MemberConnection::open(global, STATUS_LIMIT).await?;
             let found = member.control.try_ask(call::bucket_overview(), SIZES_TIMEOUT + STATUS_LIMIT).await;
-            let (layout, settings, names) = current_settings(member).await?;
+            let (layout, settings, names) = current_settings(member, minority).await?;
             if let Err(error) = &found
                 && !allow_incomplete
             {
@@ -218,11 +232,11 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
             let overview = found.ok().map(|found| Overview::new(found, &layout, &settings));
             out.print(&BucketsReport { overview, ..BucketsReport::new(&layout, &settings, &names) })?;
         }
-        BucketCommand::Show(bucket) => {
+        BucketCommand::Show { bucket, minority } => {
             let bucket = bucket.name();
             let member = MemberConnection::open(global, STATUS_LIMIT).await?;
             check_visible(&member.control, &bucket).await?;
-            let (layout, settings, names) = current_settings(member).await?;
+            let (layout, settings, names) = current_settings(member, minority).await?;
             let report = BucketReport::new(&layout, &bucket, settings.registers(&bucket), &names);
             out.print(&report)?;
             let has_rules = layout.buckets_with_other_rules().any(|owner| *owner == *bucket.rules_owner());
@@ -335,11 +349,25 @@ async fn commit_overwriting(plain: &BucketName, global: &Global, timeout: Durati
 }
 
 /// The settings of the buckets that the user may see.
-async fn current_settings(member: MemberConnection) -> Result<(Arc<Layout>, Settings, Names), Failure> {
+async fn current_settings(
+    member: MemberConnection,
+    minority: AllowMinority,
+) -> Result<(Arc<Layout>, Settings, Names), Failure> {
     let layout = Arc::clone(&member.layout);
-    let settings = member.control.settings(STATUS_LIMIT).await;
+    let settings = read_settings(&member.control, minority).await;
     let settings = settings.map_err(|error| member.failure(error, Intent::Read))?;
     Ok((layout, settings, names_of(member).await))
+}
+
+/// A node of release 5 cannot tell whether its settings are current.
+async fn read_settings(control: &ControlClient, minority: AllowMinority) -> Result<Settings, ClientError> {
+    if !minority.allow_minority {
+        match control.try_ask(call::current_settings(), SYNC_TIMEOUT + STATUS_LIMIT).await {
+            Err(error) if error.kind() == ErrorKind::Unsupported => {}
+            answer => return answer.map_err(|error| error.into_details()),
+        }
+    }
+    control.settings(STATUS_LIMIT).await
 }
 
 /// Fails if the user may not see the bucket, because the bucket would seem to have no settings. Errors of `whoami` are

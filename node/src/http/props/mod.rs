@@ -24,6 +24,7 @@ use crate::http::body::Limit;
 use crate::http::error::{HttpError, json_error};
 use crate::http::guard::Authorized;
 use crate::http::parameters::flag;
+use crate::http::reports::check_settings;
 use crate::http::target::{Query, bucket_of, split_bucket_type};
 use crate::http::{Answer, Api, json, text};
 use crate::support::telemetry::labels::Outcome;
@@ -40,7 +41,10 @@ struct Document {
 }
 
 pub async fn of_bucket(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
-    Ok(json(&json!({ "props": properties(&api, Owner::Bucket(bucket_of(&uri)?))?.shown() })))
+    let bucket = bucket_of(&uri)?;
+    api.node.cluster.serving_ring().map_err(|not| api.error(not.into()))?;
+    check_settings(&api, &uri).await?;
+    Ok(json(&json!({ "props": properties(&api, Owner::Bucket(bucket))?.shown() })))
 }
 
 /// The properties of a bucket type, which apply to each of its buckets that sets none.

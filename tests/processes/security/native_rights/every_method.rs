@@ -171,6 +171,7 @@ impl Right {
             | "sync_bucket" | "index_definitions" | "bucket_overview" | "last_cut" | "lacks_bucket" => Right::Login,
             "is_marked" | "shows_names" => Right::Login,
             "removed_users" => Right::Admin,
+            "current_settings" => Right::Login,
             "has_run_transactions" => Right::List,
             // The reply has the refusals that depend on what changes. `overwriting.rs` tests them.
             "ensure_overwriting" => Right::Login,
