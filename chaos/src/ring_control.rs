@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use starling_client::{Client, ClientError, ControlClient, ring_change};
+use starling_client::{Client, ClientError, ControlClient, Error, ErrorKind, ring_change};
 use starling_core::change::Change;
 use starling_core::ids::NodeId;
 use starling_core::layout::{BucketRules, Layout, LayoutVersion};
+use starling_core::name::{BucketName, BucketType};
 use starling_core::object::SiblingMode;
 use starling_core::quorum::ReplicaCount;
 use starling_core::ring::Ring;
 use starling_core::token::PartitionCount;
-use starling_proto::control::{Committed, Init};
+use starling_proto::control::{Committed, Init, call};
 use starling_recorder::retry_until;
 
 use crate::ChaosError;
@@ -25,20 +26,38 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 impl TestCluster {
     pub(crate) async fn create_ring(&self, members: &[NodeNumber], last_write_wins: bool) -> Result<(), ChaosError> {
         let mode = if last_write_wins { SiblingMode::LastWriteWins } else { SiblingMode::default() };
-        let bucket = BUCKET.parse().expect("letters are a name");
+        let bucket: BucketName = BUCKET.parse().expect("letters are a name");
         let init = Init {
             members: members.iter().map(|member| self.name(*member).clone()).collect(),
             weights: BTreeMap::new(),
             partitions: PartitionCount::DEFAULT,
             replicas: ReplicaCount::DEFAULT,
-            buckets: [(bucket, BucketRules { mode, ..BucketRules::default() })].into(),
+            buckets: [(bucket.clone(), BucketRules { mode, ..BucketRules::default() })].into(),
         };
         // Retry, because `init` fails until the nodes have found each other.
         let created = retry_until(Instant::now() + HEALING_LIMIT, || async {
             self.control(members[0]).await?.init(init.clone(), COMMIT_TIMEOUT).await
         });
         created.await?;
-        self.wait_until_healthy().await
+        self.wait_until_healthy().await?;
+        if last_write_wins {
+            self.overwrite_ordered(members[0], bucket.with_type(BucketType::Ordered)).await?;
+        }
+        Ok(())
+    }
+
+    /// `init` makes only the plain bucket overwriting.
+    async fn overwrite_ordered(&self, member: NodeNumber, bucket: BucketName) -> Result<(), ChaosError> {
+        let accepted = retry_until(Instant::now() + HEALING_LIMIT, || async {
+            let control = self.control(member).await?;
+            let prepared = control.try_ask(call::prepare_overwriting(bucket.clone()), COMMIT_TIMEOUT).await;
+            match prepared {
+                // The nodes of release 5 have made both buckets overwriting.
+                Err(error) if error.kind() == ErrorKind::Unsupported => Ok(()),
+                prepared => prepared.map_err(Error::into_details),
+            }
+        });
+        Ok(accepted.await?)
     }
 
     /// Changes the ring, unless `is_done` holds already, and waits until the change is complete.

@@ -1,7 +1,7 @@
 //! Buckets of different types can have the same name. No command or call changes the bucket that was not meant.
 
 use starling_client::ErrorKind;
-use starling_tests::{Cluster, previous_release, texts};
+use starling_tests::{Cluster, Starling, previous_release, texts};
 
 use crate::typed_commands::Cli;
 
@@ -113,6 +113,22 @@ async fn an_ordered_bucket_beside_an_overwriting_plain_bucket_takes_values_only_
         cli.json(0, &put);
         client.bucket(name).unwrap().put("ann", "figs").await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn init_makes_only_the_plain_bucket_overwriting() {
+    let cluster = Cluster::start_uninitialised(3).await;
+    let starling = Starling::of(&cluster);
+    let init = ["cluster", "init", "--members", "n1,n2,n3", "--bucket", "cache:lww"];
+    starling.json(0, &init);
+    let ordered = "/types/ordered/buckets/cache/keys/g%2F1";
+    for index in 1..=3 {
+        cluster.http(index).put(ordered, "figs").await.expect_saying(400, "bucket overwrite cache --type ordered");
+        cluster.http(index).put("/buckets/cache/keys/ann", "figs").await.expect(204);
+    }
+    starling.json(0, &["bucket", "overwrite", "cache", "--type", "ordered"]);
+    starling.json(0, &init);
+    cluster.http(1).put(ordered, "figs").await.expect(204);
 }
 
 #[tokio::test(flavor = "multi_thread")]

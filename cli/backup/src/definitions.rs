@@ -48,6 +48,7 @@ impl Definitions {
         let access = if with_users { SavedAccess::read(control).await? } else { None };
         let saved = |name: &BucketName| {
             let mut bucket = SavedBucket::of(layout.rules(name), settings.registers(name));
+            bucket.refuses_values = bucket.overwrites() && settings.forbids_overwriting(name);
             bucket.indexes = indexes.get(name).cloned().unwrap_or_default();
             bucket.table = tables.get(name).cloned();
             (name.clone(), bucket)

@@ -87,7 +87,7 @@ impl Overwriting {
     /// # Errors
     /// The errors of [`Overwriting::protect_namesakes`].
     pub async fn prepare(&self, caller: &Caller, bucket: &BucketName) -> Result<(), ControlError> {
-        check_may_have_rules(bucket)?;
+        check_may_have_rules(&bucket.rules_owner())?;
         let prepare = async {
             self.protect_namesakes(bucket).await?;
             self.accept_mode(caller, bucket).await

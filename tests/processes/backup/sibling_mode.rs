@@ -52,6 +52,30 @@ async fn neither_a_restore_nor_an_import_chooses_among_saved_siblings() {
     assert_eq!(contents(&client, "prices").await, ["figs=new", "figs=old", "plums=only"]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_makes_only_those_types_overwriting_that_had_asked_for_it() {
+    let (_cluster, starling, client) = single_node().await;
+    let target = Target::new(&starling, "backups");
+    let cases = [("plain", true, false), ("ordered", false, true), ("both", true, true)];
+    for (name, plain, ordered) in cases {
+        for (of_type, _) in [("default", plain), ("ordered", ordered)].into_iter().filter(|(_, asks)| *asks) {
+            run(&starling, &format!("bucket overwrite {name} --type {of_type}"));
+            run(&starling, &format!("put {name} g/1 figs --type {of_type}"));
+        }
+    }
+    target.create(&[]);
+    for (name, plain, ordered) in cases {
+        let copy = format!("copy-of-{name}");
+        target.restore(&["--bucket", name, "--into", &copy]);
+        assert_eq!(client.bucket(&copy).unwrap().put("g/2", "milk").await.is_ok(), plain, "{name}");
+        assert_eq!(client.ordered(&copy).unwrap().put("g/2", "milk").await.is_ok(), ordered, "{name}");
+    }
+
+    run(&starling, "put used g/1 figs --type ordered");
+    assert!(target.refusal(&["--bucket", "plain", "--into", "used", "--replace"]).contains("--both-types"));
+    assert_eq!(run(&starling, "bucket show used")["siblings"], "keep");
+}
+
 async fn put_siblings(client: &Client) {
     for (key, value) in [("figs", "old"), ("figs", "new"), ("plums", "only")] {
         client.bucket("prices").unwrap().put(key, value).await.unwrap();

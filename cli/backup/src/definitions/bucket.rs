@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use starling_admin::network::connect;
-use starling_client::proto::control::{SettingsChange, call};
+use starling_client::proto::control::{OVERWRITE_TIMEOUT, SettingsChange, call};
 use starling_client::{ControlClient, ErrorKind, ring_change};
 use starling_core::layout::BucketRules;
 use starling_core::name::BucketName;
@@ -28,6 +28,9 @@ pub(crate) struct SavedBucket {
     replicas: Option<u8>,
     /// `keep` or `last-write-wins`.
     siblings: String,
+    /// The bucket had last-write-wins only because its namesake had asked for that mode.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refuses_values: bool,
     /// The settings that had a value, as the nodes store them.
     settings: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -39,6 +42,8 @@ pub(crate) struct SavedBucket {
 /// The bucket that gets the saved rules and settings.
 pub(crate) struct Destination<'a> {
     pub bucket: &'a BucketName,
+    /// The bucket or its namesake, if only that one of the two is meant to be last-write-wins.
+    pub overwrites_alone: Option<BucketName>,
     pub resets: Resets,
     pub is_linked: bool,
     pub is_dry_run: bool,
@@ -59,6 +64,7 @@ impl SavedBucket {
         SavedBucket {
             replicas: rules.replicas.map(u8::from),
             siblings: rules.mode.flag().to_owned(),
+            refuses_values: false,
             settings: saved.filter_map(|(name, register)| Some((name.clone(), register.text.clone()?))).collect(),
             indexes: SavedIndexes::new(),
             table: None,
@@ -67,6 +73,11 @@ impl SavedBucket {
 
     pub fn overwrites(&self) -> bool {
         self.siblings == SiblingMode::LastWriteWins.flag()
+    }
+
+    /// Whether the bucket itself was meant to be last-write-wins.
+    pub fn asks_to_overwrite(&self) -> bool {
+        self.overwrites() && !self.refuses_values
     }
 
     pub fn has_limits_of(&self, registers: Option<&Registers>) -> bool {
@@ -87,7 +98,7 @@ impl SavedBucket {
         control: &ControlClient,
         destination: Destination<'_>,
     ) -> Result<Vec<String>, BackupError> {
-        let Destination { bucket: into, resets, is_linked, is_dry_run } = destination;
+        let Destination { bucket: into, overwrites_alone, resets, is_linked, is_dry_run } = destination;
         let (layout, settings) = (layout_of(control).await?, control.settings(CALL_TIMEOUT).await?);
         let (own_rules, mut notes) = (layout.buckets().get(&*into.rules_owner()).copied(), Vec::new());
         let mut registers = settings.registers(into).cloned().unwrap_or_default();
@@ -108,6 +119,9 @@ impl SavedBucket {
             return Ok(notes.into_iter().map(named).collect());
         }
         let needs_new_rules = rules != own_rules.unwrap_or_default();
+        if let Some(bucket) = overwrites_alone.filter(|_| rules.mode != layout.rules(into).mode) {
+            protect_namesake(control, bucket).await?;
+        }
         if needs_new_rules {
             change_rules(control, &into.rules_owner(), rules).await?;
         }
@@ -203,6 +217,14 @@ fn is_saved(setting: &str) -> bool {
 
 fn is_valid(setting: &str, text: &str) -> bool {
     setting.parse::<AnySetting>().is_ok_and(|setting| setting.check(text).is_ok())
+}
+
+/// Call this before the bucket gets last-write-wins. A node of release 5 does not know the call.
+async fn protect_namesake(control: &ControlClient, bucket: BucketName) -> Result<(), BackupError> {
+    match control.try_ask(call::prepare_overwriting(bucket), OVERWRITE_TIMEOUT + CALL_TIMEOUT).await {
+        Err(error) if error.kind() != ErrorKind::Unsupported => Err(error.into()),
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// Nothing is staged, so an operator's staged changes are neither committed nor lost. If several workers propose the same

@@ -7,10 +7,12 @@ use starling_client::proto::access::LoginMethod;
 use starling_client::proto::control::call;
 use starling_core::access::{Need, Rights};
 use starling_core::name::{BucketName, BucketType};
+use starling_core::object::SiblingMode;
+use starling_core::settings::Settings;
 
 use super::{Restore, labels};
 use crate::bucket_types::bucket_listing;
-use crate::definitions::{Destination, Resets, SavedBucket};
+use crate::definitions::{Destination, Resets, SavedBucket, layout_of};
 use crate::error::utc;
 use crate::{BackupError, CALL_TIMEOUT, Definitions};
 
@@ -29,6 +31,36 @@ impl Restore {
     pub fn with_unknown_settings(&self) -> Vec<&BucketName> {
         let buckets = self.buckets().into_iter().map(|(bucket, _)| bucket);
         buckets.filter(|bucket| self.saved_bucket(bucket).is_some_and(|saved| !saved.is_understood())).collect()
+    }
+
+    /// Changes nothing.
+    ///
+    /// # Errors
+    /// A restored sibling mode would hide the siblings of a bucket that was not last-write-wins in the backup.
+    pub async fn check_namesakes(&self) -> Result<(), BackupError> {
+        if !self.replaces_settings() {
+            return Ok(());
+        }
+        let layout = layout_of(&self.control().await?).await?;
+        for (bucket, into) in self.buckets() {
+            let changes_mode = layout.rules(&into).mode != SiblingMode::LastWriteWins && !self.is_linked(bucket);
+            let Some(other) = self.overwrites_alone(bucket).filter(|_| changes_mode).and_then(|it| namesake_of(&it))
+            else {
+                continue;
+            };
+            // If the listing fails, the node still checks before it changes the mode.
+            let page = self.client.bucket_named(other.clone()).keys().limit(1).send().await;
+            if page.is_ok_and(|page| !page.keys.is_empty()) {
+                return Err(BackupError::Invalid(format!(
+                    "the bucket {name} of the type `{of_type}` has keys, and would become last-write-wins with its \
+                     restored namesake: restore into another bucket with --into, or first run `starling bucket \
+                     overwrite {name} --both-types`",
+                    name = other.as_str(),
+                    of_type = other.bucket_type(),
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Waits until the cluster uses the result, and returns notes for the user. Call this before [`Restore::write`], because
@@ -53,11 +85,16 @@ impl Restore {
                 (false, true) => Resets::Nothing,
                 (false, false) => Resets::Unset,
             };
-            let destination = Destination { bucket: &into, resets, is_linked: self.is_linked(bucket), is_dry_run };
+            let overwrites_alone = self.overwrites_alone(bucket);
+            let is_linked = self.is_linked(bucket);
+            let destination = Destination { bucket: &into, overwrites_alone, resets, is_linked, is_dry_run };
             notes.extend(saved.restore(&control, destination).await?);
         }
         let restored: BTreeSet<BucketName> = self.buckets().into_iter().map(|(_, into)| into).collect();
         let settings = control.settings(CALL_TIMEOUT).await?;
+        if !is_dry_run {
+            self.accept_overwriting(&control, &settings).await?;
+        }
         let without_feed = labels(restored.iter().filter(|bucket| !settings.has_feed(bucket)));
         if !without_feed.is_empty() && self.options.into.is_none() {
             notes.push(format!(
@@ -123,6 +160,30 @@ impl Restore {
         with_keys.find_map(|(_, definitions)| definitions.as_ref()?.bucket(bucket))
     }
 
+    /// The destination of the bucket or of its namesake, if the restore has only that one as last-write-wins.
+    fn overwrites_alone(&self, bucket: &BucketName) -> Option<BucketName> {
+        let saved = self.saved_bucket(bucket).filter(|saved| saved.overwrites())?;
+        let namesake = namesake_of(bucket)?;
+        if saved.refuses_values {
+            return Some(self.options.destination_of(&namesake));
+        }
+        let both_ask = self.saved_bucket(&namesake).is_some_and(SavedBucket::asks_to_overwrite);
+        (!both_ask).then(|| self.options.destination_of(bucket))
+    }
+
+    /// A bucket that was last-write-wins has to take its values, even if it now has that mode from its namesake.
+    async fn accept_overwriting(&self, control: &ControlClient, settings: &Settings) -> Result<(), BackupError> {
+        for (bucket, into) in self.buckets() {
+            if self.saved_bucket(bucket).is_some_and(SavedBucket::asks_to_overwrite)
+                && settings.forbids_overwriting(&into)
+                && layout_of(control).await?.rules(&into).mode == SiblingMode::LastWriteWins
+            {
+                self.client.bucket_named(into).ensure_overwriting(None).await?;
+            }
+        }
+        Ok(())
+    }
+
     fn was_asked_to_replace(&self, bucket: &BucketName) -> bool {
         let name = bucket.clone().with_type(BucketType::Default);
         let is_named = match &self.options.into {
@@ -131,6 +192,11 @@ impl Restore {
         };
         self.options.replaces && is_named
     }
+}
+
+/// The other bucket with the same sibling mode.
+fn namesake_of(bucket: &BucketName) -> Option<BucketName> {
+    bucket.sharing_rules().into_iter().find(|other| other != bucket)
 }
 
 pub(super) async fn may_change_settings(control: &ControlClient, bucket: BucketName) -> Result<bool, BackupError> {

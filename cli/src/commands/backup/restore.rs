@@ -286,6 +286,7 @@ async fn check_definitions(
     args: &RestoreArgs,
     restore: &mut Restore,
 ) -> Result<(Vec<MissingIndex>, TablePlan), BackupError> {
+    restore.check_namesakes().await?;
     let indexes = if args.no_indexes { Vec::new() } else { restore.missing_indexes().await? };
     Ok((indexes, restore.plan_tables(!args.no_indexes).await?))
 }

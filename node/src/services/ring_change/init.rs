@@ -11,9 +11,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use starling_core::ids::ClusterId;
+use starling_core::ids::{ClusterId, DirectoryId};
+use starling_core::kind::SiblingMode;
 use starling_core::layout::{FirstLayout, Layout, LayoutChecksum, LayoutError, Member};
 use starling_core::name::NodeName;
+use starling_core::settings::{Settings, Types};
+use starling_core::wall::WallTime;
 use starling_proto::call_within;
 use starling_proto::control::{ControlError, Init, NodeStanding, call};
 use starling_storage::AdoptError;
@@ -130,6 +133,9 @@ impl ClusterInit {
                 "it is not kept free for this cluster any longer; run init again".to_owned(),
             ));
         }
+        if self.cluster.store.layout().is_none() {
+            self.protect_namesakes(&layout).await?;
+        }
         let checksum = layout.checksum();
         let adopted = self.cluster.adopt(layout).await;
         adopted.map(|()| checksum).map_err(|error| match error {
@@ -141,6 +147,18 @@ impl ClusterInit {
             | AdoptError::Invalid(_) => ControlError::Invalid(error.to_string()),
             AdoptError::Store(_) => ControlError::Internal(error.to_string()),
         })
+    }
+
+    /// The first layout names only plain buckets, so their ordered namesakes have not asked for last-write-wins. The
+    /// marks have the same version on all members, and that version is lower than that of any later mark.
+    async fn protect_namesakes(&self, layout: &Layout) -> Result<(), ControlError> {
+        let mut marks = Settings::default();
+        for (bucket, _) in layout.buckets().iter().filter(|(_, rules)| rules.mode == SiblingMode::LastWriteWins) {
+            let marked = marks.mark_overwriting(bucket, Types::Named, WallTime(0), DirectoryId(0));
+            marked.map_err(|error| ControlError::Invalid(error.to_string()))?;
+        }
+        let stored = self.cluster.store.change(move |store| store.learn_settings(&marks)).await;
+        stored.map_err(|error| ControlError::Internal(error.to_string()))
     }
 
     /// A node that has just started may not have heard yet that its peers already form a cluster. Without this wait, it

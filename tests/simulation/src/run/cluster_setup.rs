@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use starling_client::{ClientError, ControlClient};
+use starling_client::{ClientError, ControlClient, Error};
 use starling_core::layout::{BucketRules, Layout};
 use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
 use starling_core::quorum::ReplicaCount;
 use starling_core::settings::Setting;
-use starling_proto::control::{Init, SettingsChange};
+use starling_proto::control::{Init, SettingsChange, call};
 
 use super::regions::link_all;
 use super::{Simulation, lock};
@@ -95,7 +95,14 @@ async fn init(network: &NetworkHandle, members: usize) -> Result<Layout, ClientE
         replicas: ReplicaCount::DEFAULT,
         buckets: buckets(),
     };
-    control.init(init, Duration::from_secs(5)).await
+    let layout = control.init(init, Duration::from_secs(5)).await?;
+    let sessions = workload::bucket_name(workload::SESSIONS);
+    // `init` makes only the plain bucket overwriting.
+    if sessions.properties().has_ranges() {
+        let accepted = control.try_ask(call::prepare_overwriting(sessions), Duration::from_secs(5)).await;
+        accepted.map_err(Error::into_details)?;
+    }
+    Ok(layout)
 }
 
 async fn make_sloppy_until(network: &NetworkHandle, bucket: &BucketName, deadline: SimTime) -> Result<(), String> {
