@@ -67,6 +67,21 @@ async fn an_import_writes_no_row_unless_all_times_fit_their_format() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_import_reads_the_numbers_and_dates_of_a_spreadsheet_and_asks_only_for_the_order_of_a_date() {
+    let cluster = Cluster::start(1).await;
+    let starling = Starling::of(&cluster);
+    let file = starling.file("de.csv", "key;price;at\na;1.234,5;01.02.2026 9:05\nb;n/a;30.11.2026\n");
+    let import = ["import", "b", &file, "--field=price=number", "--field"];
+    let refused = starling.error(1, &[&import[..], &["at=time"]].concat());
+    assert!(["line 2", "`time:dmy`"].iter().all(|part| text(&refused["message"]).contains(part)), "{refused}");
+
+    starling.json(0, &[&import[..], &["at=time:dmy"]].concat());
+    let stored = |key| starling.run(&["get", "b", key, "--raw"]).json();
+    assert_eq!(stored("a"), json!({ "key": "a", "price": 1234.5, "at": "2026-02-01T09:05:00.000000Z" }));
+    assert_eq!(stored("b"), json!({ "key": "b", "price": null, "at": "2026-11-30T00:00:00.000000Z" }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_import_does_not_take_its_first_file_for_the_bucket() {
     let starling = Starling::without_cluster();
     for name in ["a.csv", "b.csv", "b"] {

@@ -67,6 +67,11 @@ impl SeenKeys {
             self.buffer.sort_unstable();
             return count(self.buffer.into_iter().map(Ok));
         }
+        let mut merge = self.into_merge()?;
+        count(std::iter::from_fn(|| merge.next_entry().transpose()))
+    }
+
+    fn into_merge(mut self) -> io::Result<Merge> {
         let last_run = self.buffer.len();
         self.spill()?;
         drop(self.buffer);
@@ -76,8 +81,7 @@ impl SeenKeys {
             from: BufReader::with_capacity(run_bytes / self.runs, FileReader::at(&file, (number * run_bytes) as u64)),
             left: if number + 1 == self.runs { last_run } else { self.run_keys },
         });
-        let mut merge = Merge::of(runs.collect())?;
-        count(std::iter::from_fn(|| merge.next_entry().transpose()))
+        Merge::of(runs.collect())
     }
 
     fn spill(&mut self) -> io::Result<()> {
@@ -161,6 +165,19 @@ mod tests {
             }
             assert_eq!(seen.spilled.is_some(), run_keys < 8);
             assert_eq!(seen.repeats().unwrap(), Repeats { records: 3, first: Some((1, 2)) }, "{run_keys}");
+        }
+    }
+
+    #[test]
+    fn a_hundred_times_the_keys_need_no_larger_buffers() {
+        const RUN: usize = 256;
+        for keys in [2 * RUN, 200 * RUN] {
+            let mut seen = SeenKeys::new(RUN);
+            (0..keys).for_each(|key| seen.add(&key.to_le_bytes(), 0, 1).unwrap());
+            assert!(seen.buffer.capacity() <= RUN, "{keys}");
+            let merge = seen.into_merge().unwrap();
+            let buffered: usize = merge.runs.iter().map(|run| run.from.capacity()).sum();
+            assert!(buffered <= RUN * size_of::<Entry>(), "{keys}");
         }
     }
 }

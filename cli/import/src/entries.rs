@@ -1,7 +1,5 @@
 //! Reads the entries of an export as the records of an import.
 
-use std::time::UNIX_EPOCH;
-
 use starling_core::metadata::Metadata;
 use starling_core::wall::WallTime;
 
@@ -11,6 +9,7 @@ use crate::input::{FromStart, Input};
 use crate::record::{Content, Expiry, Found, checked_key};
 use crate::scan::Scan;
 use crate::text::Text;
+use crate::time;
 
 /// Reads the header, and checks that the export is complete.
 pub fn open_export(
@@ -67,5 +66,21 @@ fn entry_record(Entry { key, value, expires_at, metadata }: Entry) -> Result<Con
 }
 
 fn parse_time(text: &str) -> Option<WallTime> {
-    Some(WallTime(0).after(humantime::parse_rfc3339(text).ok()?.duration_since(UNIX_EPOCH).ok()?))
+    let since_epoch = time::read_usual(text, None).ok()?.duration_since(time::EPOCH);
+    Some(WallTime(0).after(since_epoch.try_into().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn an_expiry_time_may_have_any_offset() {
+        for text in ["1970-01-01T00:00:01.500Z", "1970-01-01 05:30:01.5+05:30"] {
+            assert_eq!(parse_time(text), Some(WallTime(0).after(Duration::from_millis(1500))), "{text}");
+        }
+        assert_eq!(parse_time("1969-12-31T23:59:59Z"), None);
+    }
 }

@@ -8,8 +8,12 @@ use std::str::FromStr;
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
 
+use crate::number::{DecimalSeparator, Number};
 use crate::table::cells;
-use crate::time::{self, TimeFormat};
+use crate::time::{self, DateOrder, TimeFormat};
+
+/// What R, databases and people write for a missing value, in any case.
+const MISSING: [&str; 5] = ["", "NA", "N/A", "NaN", "NULL"];
 
 /// A field or a column with its type, written as `NAME=TYPE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,8 +29,9 @@ pub enum FieldType {
     /// With its decimal separator, if the user has named one.
     Number(Option<char>),
     Boolean,
-    /// With a format of `strptime`, or else in ISO 8601.
-    Time(Option<TimeFormat>),
+    /// In ISO 8601 or another usual form. A date such as `01/02/2026` needs the order of its day and its month.
+    Time(Option<DateOrder>),
+    FormattedTime(TimeFormat),
 }
 
 /// A value that has the form of its type.
@@ -45,7 +50,7 @@ impl FromStr for TypedField {
 
     fn from_str(text: &str) -> Result<TypedField, String> {
         const EXPECTED: &str = "expected NAME=TYPE, with text, integer, number, number:, (a decimal comma), boolean, time, \
-                                or time:FORMAT such as time:%d/%m/%Y";
+                                time:dmy, time:mdy, or time:FORMAT such as time:%d/%m/%y";
         let (name, of_type) = text.split_at(text.find("=time:").or(text.rfind('=')).ok_or(EXPECTED)?);
         let of_type = match &of_type[1..] {
             "text" => FieldType::Text,
@@ -55,9 +60,11 @@ impl FromStr for TypedField {
             "number:." => FieldType::Number(Some('.')),
             "boolean" => FieldType::Boolean,
             "time" => FieldType::Time(None),
-            other => FieldType::Time(Some(
+            "time:dmy" => FieldType::Time(Some(DateOrder::DayFirst)),
+            "time:mdy" => FieldType::Time(Some(DateOrder::MonthFirst)),
+            other => FieldType::FormattedTime(
                 other.strip_prefix("time:").filter(|format| format.contains('%')).ok_or(EXPECTED)?.parse()?,
-            )),
+            ),
         };
         if name.is_empty() { Err(EXPECTED.to_owned()) } else { Ok(TypedField { name: name.to_owned(), of_type }) }
     }
@@ -73,7 +80,9 @@ impl fmt::Display for TypedField {
             FieldType::Number(Some(separator)) => write!(f, "{name}=number:{separator}"),
             FieldType::Boolean => write!(f, "{name}=boolean"),
             FieldType::Time(None) => write!(f, "{name}=time"),
-            FieldType::Time(Some(format)) => write!(f, "{name}=time:{format}"),
+            FieldType::Time(Some(DateOrder::DayFirst)) => write!(f, "{name}=time:dmy"),
+            FieldType::Time(Some(DateOrder::MonthFirst)) => write!(f, "{name}=time:mdy"),
+            FieldType::FormattedTime(format) => write!(f, "{name}=time:{format}"),
         }
     }
 }
@@ -82,17 +91,17 @@ impl FieldType {
     /// `has_commas` says that commas separate the file's columns, so a point in a number does not group thousands.
     pub(crate) fn read(&self, cell: &str, name: &str, has_commas: bool) -> Result<Typed, String> {
         let text = cells::trim(cell);
+        let number = |separator| Number::read(text, separator).map(|number| Typed::Number(number.to_string()));
         let typed = match self {
             FieldType::Text => Ok(Typed::Text(cell.to_owned())),
-            _ if text.is_empty() => Ok(Typed::Empty),
+            _ if MISSING.iter().any(|word| text.eq_ignore_ascii_case(word)) => Ok(Typed::Empty),
             FieldType::Integer => integer(text).map(Typed::Number),
-            FieldType::Number(None) if !has_commas && may_group_thousands(text) => {
-                Err("has a point that may group thousands: if it is a decimal point, use the type `number:.`")
-            }
-            FieldType::Number(separator) => number(text, separator.unwrap_or('.')).map(Typed::Number),
+            FieldType::Number(Some(separator)) => number(DecimalSeparator::Named(*separator)),
+            FieldType::Number(None) if has_commas => number(DecimalSeparator::LikelyPoint),
+            FieldType::Number(None) => number(DecimalSeparator::Unknown),
             FieldType::Boolean => boolean(text).map(Typed::Boolean),
-            FieldType::Time(None) => time::read_iso(text).map(Typed::of_time),
-            FieldType::Time(Some(format)) => format.read(text).map(Typed::of_time),
+            FieldType::Time(order) => time::read_usual(text, *order).map(Typed::of_time),
+            FieldType::FormattedTime(format) => format.read(text).map(Typed::of_time),
         };
         typed.map_err(|reason| format!("`{name}` {reason}"))
     }
@@ -122,42 +131,9 @@ impl Typed {
     }
 }
 
-/// pandas writes the integers of a column with gaps as `7.0`. But `7.000` may be seven thousand.
+/// In a column of integers, `7.000` may be seven thousand, whatever separates the columns.
 fn integer(text: &str) -> Result<String, &'static str> {
-    let whole = text.strip_suffix(".0").or(text.strip_suffix(".00")).unwrap_or(text);
-    let integer = number(whole, '.').ok().filter(|number| !number.contains(['.', 'e']));
-    integer.ok_or("is not an integer: write only digits and a sign, without separators or an exponent")
-}
-
-fn number(text: &str, separator: char) -> Result<String, &'static str> {
-    // A spreadsheet shortens numbers from twelve digits on.
-    if cells::is_shortened(text)
-        && text.split_once("E+").is_some_and(|(_, exponent)| exponent.parse().unwrap_or(u16::MAX) >= 11)
-    {
-        return Err("has a number that a spreadsheet may have shortened: widen its column, or write `e` for `E`");
-    }
-    let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    let (sign, unsigned) =
-        text.strip_prefix('-').map_or(("", text.strip_prefix('+').unwrap_or(text)), |rest| ("-", rest));
-    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).map_or((unsigned, None), |(m, e)| (m, Some(e)));
-    let (whole, fraction) = mantissa.split_once(separator).unwrap_or((mantissa, ""));
-    let exponent = exponent.map(str::parse::<i16>).transpose();
-    let (true, Ok(exponent)) = (is_digits(whole) && is_digits(fraction) && whole.len() + fraction.len() > 0, exponent)
-    else {
-        return Err(
-            "is not a number: remove units and separators of thousands. A decimal comma needs the type `number:,`",
-        );
-    };
-    let whole = Some(whole.trim_start_matches('0')).filter(|digits| !digits.is_empty()).unwrap_or("0");
-    let point = if fraction.is_empty() { "" } else { "." };
-    let exponent = exponent.map(|exponent| format!("e{exponent}")).unwrap_or_default();
-    let sign = if whole == "0" && fraction.is_empty() { "" } else { sign };
-    Ok(format!("{sign}{whole}{point}{fraction}{exponent}"))
-}
-
-fn may_group_thousands(text: &str) -> bool {
-    let digits = text.trim_start_matches(['-', '+']).split_once('.');
-    digits.is_some_and(|(whole, last)| (1..=3).contains(&whole.len()) && !whole.starts_with('0') && last.len() == 3)
+    Number::read(text, DecimalSeparator::Unknown)?.integer().ok_or("is not an integer: use the type `number`")
 }
 
 fn boolean(text: &str) -> Result<bool, &'static str> {
@@ -186,6 +162,25 @@ mod tests {
             ("integer", "7.0", "7"),
             ("integer", "123456789012345678901234567890", "123456789012345678901234567890"),
             ("integer", "", "null"),
+            ("integer", "NA", "null"),
+            ("integer", "1e+05", "100000"),
+            ("integer", "-1.20E+01", "-12"),
+            ("integer", "1 000", "1000"),
+            ("integer", "1,234,567.00", "1234567"),
+            ("number", "1,5", "1.5"),
+            ("number", "0,125", "0.125"),
+            ("number", "1,234.5", "1234.5"),
+            ("number", "1.234,5", "1234.5"),
+            ("number", "1\u{a0}234,5", "1234.5"),
+            ("number", "1'234.50", "1234.50"),
+            ("number", "12,34,567.8", "1234567.8"),
+            ("number", "1.234E+03", "1.234e3"),
+            ("number", "\u{2212}5", "-5"),
+            ("number", "(1,234.50)", "-1234.50"),
+            ("number", "5,5-", "-5.5"),
+            ("number", "n/a", "null"),
+            ("number:.", "1,125", "1125"),
+            ("number:,", "1.125", "1125"),
             ("number", "-.50", "-0.50"),
             ("number", "1.5e-07", "1.5e-7"),
             ("number", "0.125", "0.125"),
@@ -197,6 +192,16 @@ mod tests {
             ("time", "9999-12-31", "9999-12-31T00:00:00.000000Z"),
             ("time", "2026-11-30 10:00:05.5+01:00", "2026-11-30T09:00:05.500000Z"),
             ("time", "2026-11-30 10:00:05.000+0000", "2026-11-30T10:00:05.000000Z"),
+            ("time", "2026/11/30", "2026-11-30T00:00:00.000000Z"),
+            ("time", "2026-1-5 9:05", "2026-01-05T09:05:00.000000Z"),
+            ("time", "2026-11-30 10:00:05.5 UTC", "2026-11-30T10:00:05.500000Z"),
+            ("time", "2026-11-30 10:00:05 +0100", "2026-11-30T09:00:05.000000Z"),
+            ("time", "1 Feb 2026 10:00:05.5", "2026-02-01T10:00:05.500000Z"),
+            ("time", "30-NOV-2026", "2026-11-30T00:00:00.000000Z"),
+            ("time", "November 30, 2026, 12:05 AM", "2026-11-30T00:05:00.000000Z"),
+            ("time:dmy", "01.02.2026 10:05", "2026-02-01T10:05:00.000000Z"),
+            ("time:dmy", "2026-01-02", "2026-01-02T00:00:00.000000Z"),
+            ("time:mdy", "1/2/2026 1:05:07 PM", "2026-01-02T13:05:07.000000Z"),
             ("time:%d/%m/%Y", "1/2/2026", "2026-02-01T00:00:00.000000Z"),
             ("time:%m/%d/%y %I:%M %p", "1/2/26 1:05 PM", "2026-01-02T13:05:00.000000Z"),
             ("time:%m/%Y", "12/2025", "2025-12-01T00:00:00.000000Z"),
@@ -209,17 +214,54 @@ mod tests {
     #[test]
     fn a_value_with_another_reading_is_refused() {
         for (of_type, cells) in [
-            ("integer", &["1.000", "1,000", "1 000", "1.5", "1e3", "1.23457E+12", "#N/A", "-"][..]),
-            ("number", &["1.234", "1,5", "1,234.5", "12%", "$5", "(5)", "NaN", "inf", "1.23457E+12", ".", "1e"]),
-            ("number:,", &["1.234", "1.234,5"]),
+            ("integer", &["1.000", "1,000", "1.5", "1.25e1", "1e-1", "1e15", "1.23457E+12", "#N/A", "-"][..]),
+            ("number", &["1.234", "1,234", "12%", "$5", "inf", "1.23457E+12", ".", "1e", "5.-", "(-5)", "-5-"]),
+            ("number", &["1,2,3", "1.2.2026", "12 34", "1234,567.8", "0,123.4", "1,234 567.8", "1,234.567,8"]),
+            ("number:,", &["1.5", "1,234.5"]),
+            ("number:.", &["1,5", "1.234,5"]),
             ("boolean", &["2", "WAHR"]),
             ("time", &["01/02/2026", "20261130", "46356", "2026-02-30", "2026-11-30T10:00[Europe/Zurich]"]),
+            ("time", &["01/02/03", "30-Nov-26", "Nov 2026", "2026-11-30-05:00", "2026/11/30 10:00:05 CST"]),
+            ("time:dmy", &["01/02/26", "01/02/20260", "30/02/2026"]),
             ("time:%d/%m/%Y", &["30/11/26", "11/30/2026", "30/11/2026 10:00"]),
             ("time:%s", &["1798275600000"]),
         ] {
             for cell in cells {
                 assert!(read(of_type, cell).is_err(), "{of_type} {cell}");
             }
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_a_type_that_reads_the_value() {
+        for (of_type, cell, remedy) in [
+            ("integer", "1,000", "number:."),
+            ("integer", "1.5", "number"),
+            ("number", "1.234", "number:,"),
+            ("number", "5 kg", "text"),
+            ("number:.", "1.234,5", "number:,"),
+            ("time", "30.11.2026 10:00", "time:dmy"),
+            ("time", "11/30/2026 1:05 PM", "time:mdy"),
+            ("time", "30/11/26", "time:%d/%m/%y"),
+            ("time", "20261130", "time:%Y%m%d"),
+            ("time", "1798275600", "time:%s"),
+            ("time:%s", "1798275600.5", "time:%s%.f"),
+            ("time:%s", "1798275600000", "integer"),
+        ] {
+            let refusal = read(of_type, cell).unwrap_err();
+            assert!(refusal.contains(&format!("`{remedy}`")), "{of_type} {cell}: {refusal}");
+            assert!(read(remedy, cell).is_ok(), "{remedy} {cell}");
+        }
+        assert!(read("time", "46356.5").unwrap_err().contains("format the column as dates"));
+        assert!(read("time:dmy", "11/30/2026").unwrap_err().ends_with(time::DAY_AND_MONTH_SWAPPED));
+    }
+
+    #[test]
+    fn a_file_with_commas_has_decimal_points_unless_the_type_says_otherwise() {
+        let read = |cell| FieldType::Number(None).read(cell, "f", true).map(Typed::into_plain);
+        assert_eq!(["1.234", "1,234.5"].map(|cell| read(cell).unwrap()), ["1.234", "1234.5"]);
+        for cell in ["1,5", "1,234", "1.234,5", "1.234.567"] {
+            assert!(read(cell).unwrap_err().contains("`number:,`"), "{cell}");
         }
     }
 }

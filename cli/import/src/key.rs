@@ -4,6 +4,7 @@ use bytes::Bytes;
 use starling_core::key_parts::{Parts, encode_group, encode_integer, encode_text, plain_integer};
 
 use crate::field_type::Typed;
+use crate::number::{DecimalSeparator, Number};
 use crate::record::checked_key;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -24,15 +25,11 @@ pub struct Key {
 impl KeyForm {
     /// Takes the name and the value of each field.
     pub(crate) fn key<'a>(self, fields: impl Iterator<Item = Result<(&'a str, Typed), String>>) -> Result<Key, String> {
-        let text = |field: Result<(&str, Typed), String>| {
-            match (self, field?) {
+        let text = |field: Result<(&str, Typed), String>| match (self, field?) {
             (_, (name, Typed::Empty)) => Err(format!("`{name}`, which has the key, is empty here")),
             (KeyForm::Joined, (_, value)) => Ok(value.into_plain()),
-            (KeyForm::Parts, (name, Typed::Number(number))) => plain_integer(&number).map(encode_integer).ok_or_else(|| {
-                format!("`{name}` is not an integer of 64 bits, which a number in a key must be: use `--field {name}=text`")
-            }),
+            (KeyForm::Parts, (name, Typed::Number(number))) => integer_part(&number, name),
             (KeyForm::Parts, (_, value)) => Ok(encode_text(&value.into_plain())),
-        }
         };
         let fields = fields.map(text).collect::<Result<Vec<_>, _>>()?;
         let (key, fields) = match self {
@@ -46,4 +43,12 @@ impl KeyForm {
         };
         Ok(Key { bytes: checked_key(key)?, fields })
     }
+}
+
+/// `number` is in the syntax of JSON, where `7.0` is an integer too.
+fn integer_part(number: &str, name: &str) -> Result<String, String> {
+    let digits = || Number::read(number, DecimalSeparator::Named('.')).ok()?.integer();
+    plain_integer(number).or_else(|| plain_integer(&digits()?)).map(encode_integer).ok_or_else(|| {
+        format!("`{name}` is not an integer of 64 bits, which a number in a key must be: use `--field {name}=text`")
+    })
 }

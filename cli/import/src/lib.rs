@@ -3,7 +3,7 @@
 //! [`ImportFile::open`] reads the whole input once, to check that it is text (`scan.rs`), and detects how the records are written
 //! (`form.rs`). [`ImportFile::records`] then reads one record after another, with the reader for that format: `table/` for CSV,
 //! `json/`, or `entries.rs` for exports. [`Records`] joins the records of several files.
-//! `field_type.rs` and `time.rs` read typed values, and `key.rs` makes the keys.
+//! `field_type.rs`, `number.rs` and `time.rs` read typed values, and `key.rs` makes the keys.
 //! [`Check`] reads all records before the first write. It finds malformed records, repeated keys (`duplicates.rs`), and keys
 //! that will sort unexpectedly (`order.rs`).
 //! `items/` turns JSON records into the items of a table, and reads the manifests of DynamoDB's exports.
@@ -28,6 +28,7 @@ mod items;
 mod json;
 mod key;
 mod lines;
+mod number;
 mod options;
 mod order;
 mod record;
@@ -59,4 +60,4 @@ pub use self::records::Records;
 pub use self::source::Source;
 pub use self::table::rows::RepeatedHeader;
 pub use self::text::parse_encoding;
-pub use self::time::TimeFormat;
+pub use self::time::{DateOrder, TimeFormat};

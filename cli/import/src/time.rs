@@ -1,4 +1,4 @@
-//! Reads times, in ISO 8601 or in a format of `strptime`. No error contains a value.
+//! Reads times, in a usual form or in a format of `strptime`. No error contains a value.
 //!
 //! A time is a `DateTime` in UTC, because jiff's `Timestamp` ends before 9999-12-31, the usual date for "no end".
 
@@ -6,7 +6,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use jiff::SignedDuration;
-use jiff::civil::{self, DateTime};
+use jiff::civil::{self, Date, DateTime};
 use jiff::fmt::strtime::BrokenDownTime;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
@@ -14,12 +14,29 @@ use jiff::tz::Offset;
 /// Ends the reason why a record is malformed. The other records of that file may fit the format with a wrong date.
 pub const DAY_AND_MONTH_SWAPPED: &str = "fits its format only with the day and the month swapped";
 const UNFIT: &str = "is not a time in the given format";
+const UNUSUAL: &str = "is not a time such as 2026-11-30T10:00:00Z: name its format, as in the type `time:%d/%m/%y`";
 const OUT_OF_RANGE: &str = "is not in the years 1 to 9999";
-const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
+const NAMED_ZONE: &str = "names a time zone other than UTC: write its offset instead";
+pub const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
 /// Each of jiff's directives reads only some offsets: `+0100`, or `+01:00` and `+01`.
 const OFFSETS: [&str; 3] = ["%z", "%:::z", "Z"];
 /// Other names are ambiguous, such as CST, or have several offsets in a year.
 const NAMES_OF_UTC: [&str; 3] = ["UTC", "GMT", "Z"];
+/// The dates that have only one reading.
+const PLAIN_DATES: [&str; 8] =
+    ["%Y-%m-%d", "%Y/%m/%d", "%Y.%m.%d", "%d %b %Y", "%d %B %Y", "%d-%b-%Y", "%b %d, %Y", "%B %d, %Y"];
+const DAY_FIRST_DATES: [&str; 3] = ["%d/%m/%Y", "%d.%m.%Y", "%d-%m-%Y"];
+const MONTH_FIRST_DATES: [&str; 3] = ["%m/%d/%Y", "%m.%d.%Y", "%m-%d-%Y"];
+/// The times of day that ISO 8601 lacks. Their hours may have one digit.
+const OTHER_CLOCKS: [&str; 6] =
+    ["%F %R", "%F %T%.f", "%F %I:%M %p", "%F %I:%M:%S%.f %p", "%F %T%.f %Q", "%F %T%.f %:z"];
+
+/// How to read a date such as `01/02/2026`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DateOrder {
+    DayFirst,
+    MonthFirst,
+}
 
 /// A format of `strptime` that gives each part of a time once. jiff would let the last of two directives win.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,22 +95,27 @@ impl TimeFormat {
     pub(crate) fn read(&self, text: &str) -> Result<DateTime, &'static str> {
         // jiff reads `%s` into a `Timestamp`.
         if self.text == "%s" {
-            return after_epoch(SignedDuration::from_secs(text.parse().map_err(|_| UNFIT)?));
+            let seconds = text.parse().map_err(|_| "is not a count of seconds: a fraction needs `time:%s%.f`")?;
+            return after_epoch(SignedDuration::from_secs(seconds))
+                .map_err(|_| "is not in the years 1 to 9999: keep milliseconds with the type `integer`");
         }
         read_any(&self.readings, text)
             .map_err(|reason| if read_any(&self.swapped, text).is_ok() { DAY_AND_MONTH_SWAPPED } else { reason })
     }
 }
 
-pub fn read_iso(text: &str) -> Result<DateTime, &'static str> {
-    const NOT_ISO: &str =
-        "is not a time such as 2026-11-30T10:00:00Z: name its format, as in `time:%d/%m/%Y` or `time:%s`";
-    // Digits alone may be a date or a count of seconds.
-    let pieces = Pieces::parse(text).ok().filter(|_| text.get(4..5) == Some("-")).ok_or(NOT_ISO)?;
-    if pieces.offset().is_none() && pieces.time_zone_annotation().is_some() {
-        return Err(NOT_ISO);
+/// Reads ISO 8601, or a usual date with a year of four digits and an optional time of day.
+///
+/// Without `order`, even `30/11/2026` is refused. Otherwise an import would work or fail by the day of the month.
+pub fn read_usual(text: &str, order: Option<DateOrder>) -> Result<DateTime, &'static str> {
+    if let Some(time) = read_iso(text) {
+        return time;
     }
-    in_utc(pieces.date().to_datetime(pieces.time().unwrap_or_default()), pieces.to_numeric_offset())
+    let (date, clock) = split_date(&PLAIN_DATES, text).map_or_else(|| split_ordered_date(text, order), Ok)?;
+    let text = format!("{date}{clock}");
+    let other_clock =
+        || read_any(&OTHER_CLOCKS, &text).map_err(|reason| if reason == UNFIT { UNUSUAL } else { reason });
+    read_iso(&text).unwrap_or_else(other_clock)
 }
 
 pub fn after_epoch(duration: SignedDuration) -> Result<DateTime, &'static str> {
@@ -103,6 +125,40 @@ pub fn after_epoch(duration: SignedDuration) -> Result<DateTime, &'static str> {
 /// The text that `make_key` writes, which sorts by time.
 pub fn sortable(time: DateTime) -> String {
     format!("{}.{:06}Z", time.strftime("%Y-%m-%dT%H:%M:%S"), time.subsec_nanosecond() / 1000)
+}
+
+/// None unless the text is in ISO 8601.
+fn read_iso(text: &str) -> Option<Result<DateTime, &'static str>> {
+    // Digits alone may be a date or a count of seconds.
+    let pieces = Pieces::parse(text).ok().filter(|_| text.get(4..5) == Some("-"))?;
+    if pieces.offset().is_none() && pieces.time_zone_annotation().is_some() {
+        return Some(Err(NAMED_ZONE));
+    }
+    Some(in_utc(pieces.date().to_datetime(pieces.time().unwrap_or_default()), pieces.to_numeric_offset()))
+}
+
+/// The date at the start of the text, and the rest, which is empty or begins with a space.
+fn split_date<'a>(formats: &[&str], text: &'a str) -> Option<(Date, &'a str)> {
+    formats.iter().find_map(|format| {
+        let (parsed, length) = BrokenDownTime::parse_prefix(format, text).ok()?;
+        let date = parsed.to_date().ok().filter(|date| date.year() >= 1000)?;
+        let clock = text.get(length..)?.trim_prefix(',');
+        (clock.is_empty() || clock.starts_with(' ')).then_some((date, clock))
+    })
+}
+
+fn split_ordered_date(text: &str, order: Option<DateOrder>) -> Result<(Date, &str), &'static str> {
+    match (order, split_date(&DAY_FIRST_DATES, text), split_date(&MONTH_FIRST_DATES, text)) {
+        (_, None, None) if text.parse::<f64>().is_ok() => {
+            Err("is a number, and not a time: use the type `time:%s` for seconds since 1970, or `time:%Y%m%d`. If a \
+             spreadsheet has written its count of days, format the column as dates")
+        }
+        (_, None, None) => Err(UNUSUAL),
+        (None, _, _) => Err("needs the order of its day and month: use the type `time:dmy` or `time:mdy`"),
+        (Some(DateOrder::DayFirst), found, _) | (Some(DateOrder::MonthFirst), _, found) => {
+            found.ok_or(DAY_AND_MONTH_SWAPPED)
+        }
+    }
 }
 
 fn tokens(mut rest: &str) -> Result<Vec<Token<'_>>, String> {
@@ -234,13 +290,13 @@ impl Part {
     }
 }
 
-fn read_any(formats: &[String], text: &str) -> Result<DateTime, &'static str> {
+fn read_any(formats: &[impl AsRef<[u8]>], text: &str) -> Result<DateTime, &'static str> {
     let mut parsed = formats.iter().find_map(|format| BrokenDownTime::parse(format, text).ok()).ok_or(UNFIT)?;
     if let Some(time) = parsed.timestamp() {
         return after_epoch(time.as_duration());
     }
     if parsed.offset().is_none() && parsed.iana_time_zone().is_some_and(|name| !NAMES_OF_UTC.contains(&name)) {
-        return Err("names a time zone other than UTC: write its offset instead");
+        return Err(NAMED_ZONE);
     }
     if parsed.month().is_some() && parsed.day().is_none() {
         parsed.set_day(Some(1)).map_err(|_| UNFIT)?;
@@ -326,13 +382,13 @@ mod tests {
     #[test]
     fn the_first_and_the_last_day_are_times() {
         let last = "9999-12-31T23:59:59";
-        assert_eq!(read_iso("9999-12-31T23:59:59Z").unwrap().to_string(), last);
+        assert_eq!(read_usual("9999-12-31T23:59:59Z", None).unwrap().to_string(), last);
         assert_eq!(read("%d/%m/%Y %T", "31/12/9999 23:59:59").unwrap(), last);
         assert_eq!(read("%s", "253402300799").unwrap(), last);
         assert_eq!(read("%d/%m/%Y", "01/01/0001").unwrap(), "0001-01-01T00:00:00");
         assert!(read("%d/%m/%Y", "01/01/01").unwrap_err().contains("%y"));
-        assert_eq!(read_iso("9999-12-31T23:59:59-01:00"), Err(OUT_OF_RANGE));
-        assert_eq!(read("%s", &i64::MIN.to_string()), Err(OUT_OF_RANGE));
+        assert_eq!(read_usual("9999-12-31T23:59:59-01:00", None), Err(OUT_OF_RANGE));
+        assert!(read("%s", &i64::MIN.to_string()).unwrap_err().starts_with(OUT_OF_RANGE));
     }
 
     #[test]

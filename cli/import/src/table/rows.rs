@@ -6,7 +6,7 @@ use bytesize::ByteSize;
 use starling_core::coordinate::MAX_OBJECT_BYTES;
 
 use crate::error::{ImportError, plural};
-use crate::field_type::Typed;
+use crate::field_type::{FieldType, Typed};
 use crate::input::{FromStart, Input};
 use crate::options::Escape;
 use crate::record::{Content, Found};
@@ -163,7 +163,9 @@ fn row_record(row: &csv::StringRecord, table: &Table) -> Result<Content, String>
     };
     let key_field = |&column: &usize| {
         let (name, cell) = (header[column].as_str(), fields[column]);
-        let text = if is_exact && !cell.is_empty() { cell.to_owned() } else { cells::key(cell, name)? };
+        // A number such as `1.5E+03` is no damaged key if its column has a numeric type.
+        let is_number = matches!(table.types.get(&column), Some(FieldType::Integer | FieldType::Number(_)));
+        let text = if (is_exact || is_number) && !cell.is_empty() { cell.to_owned() } else { cells::key(cell, name)? };
         Ok((name, typed(column, &text)?))
     };
     let key = table.key_form.key(std::iter::once(key_column).chain(&table.more_key_columns).map(key_field))?;

@@ -227,11 +227,18 @@ fn typed_columns_are_stored_as_json_values_and_as_parts_of_the_key() {
 }
 
 #[test]
+fn a_numeric_key_may_have_an_exponent_unless_a_spreadsheet_has_shortened_it() {
+    let types = ["n=integer".parse().unwrap()];
+    let records = read("n,v\n1.5E+03,a\n1.23457E+12,b\n", ReadOptions { types: &types, ..pair("n", "v") });
+    assert!(records[0] == "1500=a" && records[1].contains("shortened"), "{records:?}");
+}
+
+#[test]
 fn parts_keep_the_types_of_json_mongodb_and_dynamodb() {
     let more_keys = &["s".into()];
     let options = ReadOptions { more_keys, has_parts: true, ..pair("g", "g") };
     let key_of = |part: &str| read(format!(r#"{{"g":"a b","s":{part}}}"#), options).remove(0);
-    for part in ["9", r#"{"N":"9"}"#, r#"{"$numberLong":"9"}"#] {
+    for part in ["9", "9.0", r#"{"N":"9"}"#, r#"{"$numberLong":"9"}"#] {
         assert_eq!(key_of(part), "a%20b/00000000000000000009=a b");
     }
     for part in [r#"{"$date":"1970-01-01T00:00:05.5Z"}"#, r#"{"$date":{"$numberLong":"5500"}}"#] {

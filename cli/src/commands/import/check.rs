@@ -125,7 +125,7 @@ fn malformed(check: &Check) -> Option<Finding> {
     if let Some(record) = &check.swapped_date {
         return Some(Finding {
             problem: format!("the format of a time is wrong for {}", described(record)),
-            remedy: "Swap %d and %m in --field, or correct the file".to_owned(),
+            remedy: "In --field, swap dmy and mdy, or %d and %m. Or correct the file".to_owned(),
             allowance: None,
         });
     }

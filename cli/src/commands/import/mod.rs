@@ -80,8 +80,9 @@ All records are checked before the first write. The import is refused if a recor
 is a total, or the keys of an ordered bucket would not sort by their value. The error names the option that settles each finding. \
 With --allow malformed, the other records are imported, and the exit code is 1.
 
---field gives a column a type, so that an index can compare its values as numbers or times. A time is ISO 8601 or has a format \
-such as time:%d/%m/%Y, and is in UTC unless it has an offset. A decimal comma needs `number:,`. An empty cell becomes null. With \
+--field gives a column a type, so that an index can compare its values as numbers or times. A time is in UTC unless it has an \
+offset. A date such as 01/02/2026 needs time:dmy or time:mdy, and an unusual time needs a format such as time:%d/%m/%y. A number \
+such as 1,234 needs its decimal separator: `number:.` or `number:,`. An empty cell or NA becomes null. With \
 --parts, integers and times in a key sort by their value, and a / in the group is escaped.
 
 A CSV file may have commas, semicolons, tabs or | between its columns, and a title above its header. If it has no header, \
@@ -135,7 +136,7 @@ pub struct ImportArgs {
     /// Write the keys that the clients' make_key writes [default: in an ordered bucket, if a --key has a type]
     #[arg(long)]
     parts: bool,
-    /// The type of a CSV column, or of a --key: text, integer, number, boolean, time, or time:FORMAT; can be repeated
+    /// The type of a CSV column, or of a --key: text, integer, number, boolean, time, time:dmy, time:mdy, or time:FORMAT; can be repeated
     #[arg(long = "field", value_name = "NAME=TYPE")]
     types: Vec<TypedField>,
     /// Store only this field [default: the whole record]

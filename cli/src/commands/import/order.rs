@@ -54,9 +54,10 @@ fn misordered(name: &str, surprise: Surprise, args: &ImportArgs) -> Finding {
             "has numbers that sort as text, so 10 comes before 9",
             typed("integer") + " for integers, and an index for fractions",
         ),
-        Surprise::Dates => {
-            ("has dates that sort as text, and not by time", typed("time:%d/%m/%Y") + " or your own format")
-        }
+        Surprise::Dates => (
+            "has dates that sort as text, and not by time",
+            typed("time:dmy") + ", or `time:mdy` if the month comes first",
+        ),
         Surprise::Times => ("has times with different precisions or offsets, which do not sort by time", typed("time")),
     };
     finding(format!("the key field `{}` {problem}", Blob::of_text(name).line()), format!("Use {options}"))
