@@ -25,6 +25,7 @@ use crate::hlc::Hlc;
 use crate::ids::{Birth, RequestId};
 use crate::kind::ValueKind;
 use crate::object::{CausalContext, Object, Sibling, Value};
+use crate::request::ValueHash;
 use crate::settings::MAX_SIBLINGS;
 use crate::wall::WallTime;
 
@@ -57,6 +58,12 @@ pub struct Mutation {
 }
 
 impl Mutation {
+    /// The hash in a receipt of this write.
+    pub fn receipt_hash(&self) -> ValueHash {
+        let hash = self.value.hash();
+        if self.typed.is_some() { datatype::receipt_hash(hash) } else { hash }
+    }
+
     /// Refuses a retry of which the object has no trace, unless the retry is certainly new (R66).
     pub(crate) fn check_remembered(&self, object: &Object) -> Result<(), WriteRefused> {
         let is_forgotten = self.remembered_since.is_some_and(|since| is_forgotten(object, self.request, since));

@@ -406,6 +406,17 @@ impl Object {
         self.parts_mut().requests.add_receipt(retry);
     }
 
+    /// The object with this receipt, which takes `dot`. None if the write already has a receipt, or is too old for one.
+    pub(crate) fn with_receipt(&self, receipt: RequestTrace, dot: Dot) -> Option<Object> {
+        if self.has_receipt_of(receipt.request, receipt.value_hash) {
+            return None;
+        }
+        let mut after = self.clone();
+        after.add_receipt(receipt);
+        after.parts_mut().clock.advance(dot.history, dot.counter);
+        after.has_receipt_of(receipt.request, receipt.value_hash).then_some(after)
+    }
+
     /// The object with a receipt for an earlier attempt of this write. The receipt takes `dot`, because replicas
     /// compare only clocks. None if the write already has a receipt, is too old for one, or is neither remembered nor
     /// proven superseded by `seen`.
@@ -416,18 +427,13 @@ impl Object {
         seen: &CausalContext,
         dot: Dot,
     ) -> Option<Object> {
-        if self.has_receipt_of(request, value_hash) {
-            return None;
-        }
         let is_same = |trace: &RequestTrace| trace.value_hash == value_hash;
         let forgotten = self.forgotten_traces_of(request, seen).filter(is_same).min();
-        let mut after = self.clone();
-        let ObjectParts { clock, requests, .. } = after.parts_mut();
         // Last-write-wins orders a write by its earliest attempt.
-        requests.add_receipt(self.traces_of(request).filter(is_same).min().or(forgotten)?);
+        let mut after = self.with_receipt(self.traces_of(request).filter(is_same).min().or(forgotten)?, dot)?;
+        let requests = &mut after.parts_mut().requests;
         // Mark the receipt if the write is already superseded.
         self.superseded_traces_of(request).filter(is_same).chain(forgotten).for_each(|trace| requests.add(trace));
-        clock.advance(dot.history, dot.counter);
         after.has_receipt_of(request, value_hash).then_some(after)
     }
 

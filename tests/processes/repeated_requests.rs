@@ -258,6 +258,44 @@ async fn first_attempts_that_only_an_absent_node_has_stored_stay_hidden_after_ma
     assert!(entries.is_empty());
 }
 
+/// The first key keeps the receipt of its put. The other keys have so many retries that only the log has the first receipts.
+#[tokio::test(flavor = "multi_thread")]
+async fn puts_of_a_whole_set_that_only_an_absent_node_has_stored_bring_back_no_removed_element() {
+    let mut cluster = Cluster::start_without_anti_entropy(3).await;
+    let client = cluster.patient_client().await;
+    let many = MAX_RECEIPTS + RING_SIZE;
+    let buckets =
+        [("once", 1), ("read", many), ("scanned", many)].map(|(name, puts)| (client.sets(name).unwrap(), puts));
+    cluster.kill_noticed(&[2, 3]).await;
+    let mut writes = Vec::new();
+    for (sets, puts) in &buckets {
+        for number in 0..*puts {
+            let elements: Vec<String> = (0..2 * RING_SIZE).map(|element| format!("{number}.{element}")).collect();
+            let json = serde_json::to_string(&elements).unwrap();
+            let first = sets.as_bucket().put("top", json.clone()).w(level("one"));
+            writes.push((sets, json, first.request_id()));
+            first.await.unwrap();
+        }
+    }
+    cluster.kill(1);
+    cluster.restart(2).await;
+    cluster.restart(3).await;
+    for (sets, json, request) in writes {
+        sets.as_bucket().put("top", json).request(request).await.unwrap();
+    }
+    for (sets, _) in &buckets {
+        sets.delete("top").await.unwrap();
+    }
+
+    cluster.restart(1).await;
+    let [(once, _), (read, _), (scanned, _)] = buckets;
+    for sets in [once, read] {
+        assert_eq!(Vec::from_iter(sets.get("top").r(level("all")).await.unwrap().value), [""; 0]);
+    }
+    let entries: Vec<Entry> = scanned.as_bucket().scan().ordered(None).try_concat().await.unwrap();
+    assert!(entries.is_empty());
+}
+
 /// n1 misses all retries, so only the other nodes have logged the receipt of the delete.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_late_first_attempt_of_a_delete_removes_no_later_value_at_any_quorum() {

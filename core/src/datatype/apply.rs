@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::entry::{Content, Entry, EntryHash, SeenTotal};
+use super::entry::{Content, Entry, EntryHash, SeenTotal, receipt_hash};
 use super::read::{Visible, entries, resets, sums, visible};
 use super::ttl::{ExpiryPlan, expiry_of};
 use super::{FieldType, TypedWrite, UpdateAttempt, UpdateRefused};
@@ -10,9 +10,13 @@ use crate::clock::{Dot, History};
 use crate::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused, check_write, next_stamp};
 use crate::dot_generator::{DotGenerator, OwnCounter};
 use crate::fault::{self, Fault};
+use crate::hlc::Hlc;
 use crate::object::{CausalContext, Object, Sibling, Value};
 use crate::request::{RequestTrace, ValueHash};
 use crate::wall::WallTime;
+
+/// The retry of a put adds a random number of logical ticks to its timestamp, below this limit.
+const RETRY_TICKS: u64 = 1 << 14;
 
 /// The siblings of a key while a write changes them.
 struct Draft<'a> {
@@ -43,7 +47,13 @@ pub(crate) fn apply(
     let hash = write.value.hash();
     if object.traces_of(write.request).next().is_some() {
         let is_same = object.traces_of(write.request).any(|trace| EntryHash(trace.value_hash).is_of(hash));
-        return if is_same { Ok(Coordinated::Repeated) } else { Err(WriteRefused::RequestReused(write.request)) };
+        if !is_same {
+            return Err(WriteRefused::RequestReused(write.request));
+        }
+        if write.is_retry && !typed.is_update() {
+            add_late_receipt(object, own_counter, write, minter)?;
+        }
+        return Ok(Coordinated::Repeated);
     }
     if typed.attempt == Some(UpdateAttempt::Confirm) && !fault::is_on(Fault::RepeatIncrement) {
         return Err(UpdateRefused::Unconfirmed.into());
@@ -74,6 +84,24 @@ pub(crate) fn apply(
 
     (*object, *own_counter) = (after, counter);
     Ok(Coordinated::Minted)
+}
+
+/// Gives the attempt that a repeated put has found a receipt, because a cut-off replica may hold yet another attempt (R38).
+fn add_late_receipt(
+    object: &mut Object,
+    own_counter: &mut Option<OwnCounter>,
+    write: &Mutation,
+    minter: &DotGenerator,
+) -> Result<(), WriteRefused> {
+    minter.check(own_counter.as_ref(), object.clock())?;
+    let (dot, next_counter) = minter.mint(*own_counter, write.fresh_birth);
+    let found = object.traces_of(write.request).min();
+    let receipt = found.map(|found| RequestTrace { value_hash: receipt_hash(found.value_hash), ..found });
+    if let Some(after) = receipt.and_then(|receipt| object.with_receipt(receipt, dot)) {
+        *object = after;
+        *own_counter = Some(next_counter);
+    }
+    Ok(())
 }
 
 /// No read can rule out that a cut-off replica has applied an earlier attempt (R20). An increment would then count
@@ -177,7 +205,13 @@ impl<'a> Draft<'a> {
     ) -> (Object, Option<OwnCounter>) {
         let entries = self.entries.iter().map(|entry| entry.sibling).chain(self.extensions).map(|sibling| sibling.dot);
         let kept: BTreeSet<Dot> = entries.chain(self.resets.values().map(|(_, dot)| *dot)).collect();
-        let (stamp, mut after) = (next_stamp(object, write), object.clone());
+        let mut stamp = next_stamp(object, write);
+        if write.is_retry && !self.typed.is_update() {
+            // A receipt knows its attempt by the timestamp. Two coordinators whose clocks are behind the key's last write
+            // would both choose the next tick.
+            stamp = Hlc(stamp.0.saturating_add(1 + write.fresh_birth.0 % RETRY_TICKS));
+        }
+        let mut after = object.clone();
         let added = self.added.into_iter().map(|(value, EntryHash(value_hash))| {
             let (dot, next) = minter.mint(counter, write.fresh_birth);
             counter = Some(next);
@@ -186,8 +220,7 @@ impl<'a> Draft<'a> {
         let time = self.typed.time.for_siblings_of(object);
         after.replace(|old| !kept.contains(&old.dot) && !time.doubts(old), added);
         if write.is_retry {
-            let EntryHash(value_hash) = EntryHash::of_receipt(self.hash);
-            after.add_receipt(RequestTrace { stamp, request: write.request, value_hash });
+            after.add_receipt(RequestTrace { stamp, request: write.request, value_hash: receipt_hash(self.hash) });
         }
         (after, counter)
     }

@@ -90,9 +90,9 @@ impl EntryHash {
         EntryHash(ValueHash((request.0 & Self::REQUEST) | ((addition as u64) << 1) | u64::from(holds_other_writes)))
     }
 
-    /// Differs from the hashes of all entries of the request, so that its receipt hides none of them.
-    pub fn of_receipt(request: ValueHash) -> EntryHash {
-        EntryHash(ValueHash(request.0 | !Self::REQUEST))
+    /// The same for all attempts of an addition, whatever each attempt has replaced.
+    pub fn of_addition(self) -> ValueHash {
+        ValueHash(self.0.0 & !Self::HOLDS_OTHER_WRITES)
     }
 
     pub fn is_of(self, request: ValueHash) -> bool {
@@ -101,6 +101,18 @@ impl EntryHash {
 
     /// Whether this entry is nothing but another attempt of the addition `other`.
     pub fn only_repeats(self, other: ValueHash) -> bool {
-        self.0.0 == other.0 & !Self::HOLDS_OTHER_WRITES
+        self.0 == EntryHash(other).of_addition()
     }
+
+    /// Whether this entry is nothing but an addition of the request with this receipt.
+    pub fn may_be_hidden_by(self, receipt: ValueHash) -> bool {
+        let is_addition = self.of_addition().0 & !Self::REQUEST != 0;
+        is_addition && self.0 == self.of_addition() && receipt == receipt_hash(self.0)
+    }
+}
+
+/// The hash in the receipt of a typed write. It differs from the hashes of the write's entries, so the receipt never
+/// counts as the trace of a removed entry.
+pub(crate) fn receipt_hash(request: ValueHash) -> ValueHash {
+    ValueHash(request.0 | !EntryHash::REQUEST)
 }

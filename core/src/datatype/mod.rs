@@ -18,11 +18,13 @@
 //! - **An extension** postpones the expiry of the entries, and leaves their dots alone (`ttl.rs`).
 //!
 //! Gets, scans and the feed show a typed key as one sibling with the JSON of its [`TypedValue`]. A put of that JSON
-//! replaces what its context covers. So exports, imports and backups treat typed keys like all others.
+//! replaces what its context covers. So exports, imports and backups treat typed keys like all others. The retry of such
+//! a put is applied, and leaves a receipt (`late.rs`).
 
 mod apply;
 mod decode;
 mod entry;
+mod late;
 mod read;
 mod ttl;
 mod update;
@@ -30,6 +32,9 @@ mod value;
 
 pub(crate) use self::apply::apply;
 pub use self::entry::SeenTotal;
+pub(crate) use self::entry::receipt_hash;
+pub(crate) use self::late::LateEntries;
+pub use self::late::possibly_late_requests;
 pub(crate) use self::read::{seen_totals, visible};
 pub(crate) use self::ttl::expiry_of;
 pub use self::ttl::{drops_entries, is_ttl_applied, lacks_value, must_read_first};

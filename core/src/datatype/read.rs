@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::entry::{Content, Entry, EntryHash, SeenTotal};
+use super::late::LateEntries;
 use super::{DataType, MAX_ENTRIES, Map, TypedValue};
 use crate::clock::Dot;
 use crate::object::{Object, Sibling, TtlExtension};
@@ -60,9 +61,10 @@ pub(crate) fn visible(object: &Object, now: WallTime) -> impl Iterator<Item = &S
         let mut superseded = object.superseded_requests().traces_of(sibling.request);
         superseded.any(|trace| EntryHash(sibling.value_hash).only_repeats(trace.value_hash))
     };
+    let late = LateEntries::new(object, object.receipts());
     let expired = object.expired_up_to(now);
     let entries = object.siblings().iter().filter(|sibling| TtlExtension::of(sibling).is_none());
-    entries.filter(move |sibling| sibling.is_live(expired) && !is_repetition(sibling))
+    entries.filter(move |sibling| sibling.is_live(expired) && !is_repetition(sibling) && !late.contains(sibling))
 }
 
 /// The totals for the context of a read. If merges have made more totals than fit into a context, the rest are left out. A

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Object, Sibling};
 use crate::clock::{Clock, Dot};
+use crate::datatype::LateEntries;
 use crate::fault::{self, Fault};
 use crate::ids::RequestId;
 use crate::request::{MAX_DATE_AHEAD, RECEIPT_AGE, RequestTrace, ValueHash};
@@ -36,8 +37,11 @@ impl DroppedReceipt {
 
     /// Whether the object includes an attempt of this write, or its replacement.
     pub fn is_of(&self, request: RequestId, value_hash: ValueHash, object: &Object) -> bool {
-        let is_same_write = (self.trace.request, self.trace.value_hash) == (request, value_hash);
-        is_same_write && object.clock().covers_all(&self.clock) && !fault::is_on(Fault::ForgetDroppedReceipts)
+        (self.trace.request, self.trace.value_hash) == (request, value_hash) && self.applies_to(object)
+    }
+
+    fn applies_to(&self, object: &Object) -> bool {
+        object.clock().covers_all(&self.clock) && !fault::is_on(Fault::ForgetDroppedReceipts)
     }
 }
 
@@ -87,9 +91,12 @@ impl Object {
     /// The object without the attempts of replaced writes. None if it has no such attempt, or nothing else. The change takes
     /// `dot`, because replicas compare only clocks.
     pub(crate) fn without_late_attempts(&self, logged: &[DroppedReceipt], dot: Dot) -> Option<Object> {
-        let is_replaced = |receipt: &&DroppedReceipt| self.siblings().iter().all(|live| live.trace() != receipt.trace);
+        let receipts = || logged.iter().filter(|receipt| receipt.applies_to(self)).map(|receipt| receipt.trace);
+        let is_replaced = |receipt: &RequestTrace| self.siblings().iter().all(|live| live.trace() != *receipt);
+        let replaced: Vec<_> = receipts().filter(is_replaced).map(|trace| (trace.request, trace.value_hash)).collect();
+        let late_entries = LateEntries::new(self, receipts());
         let is_late = |sibling: &Sibling| {
-            logged.iter().filter(is_replaced).any(|receipt| receipt.is_of(sibling.request, sibling.value_hash, self))
+            replaced.contains(&(sibling.request, sibling.value_hash)) || late_entries.contains(sibling)
         };
         if !self.siblings().iter().any(is_late) || self.siblings().iter().all(is_late) {
             return None;

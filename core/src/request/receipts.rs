@@ -1,4 +1,4 @@
-//! Receipts: a plain key remembers a retried write for longer than other writes (R38).
+//! Receipts: a key remembers a retried write for longer than other writes (R38).
 //!
 //! A client retries a write when a node is silent. That node may wake much later, and then apply or replicate the first
 //! attempt. A busy key has dropped the trace of the write by then, so the old value would return.

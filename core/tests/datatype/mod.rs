@@ -6,6 +6,7 @@ mod cases;
 mod formats;
 mod limits;
 mod model;
+mod retries;
 mod ttl;
 
 use starling_core::coordinate::{Coordinated, Mutation, WriteRefused, coordinate};

@@ -1,7 +1,8 @@
-//! Writes and merges of plain keys, with the [log of dropped receipts](crate::receipt_log).
+//! Writes and merges of plain and typed keys, with the [log of dropped receipts](crate::receipt_log).
 
 use starling_core::coordinate::Mutation;
-use starling_core::ids::Birth;
+use starling_core::datatype::possibly_late_requests;
+use starling_core::ids::{Birth, RequestId};
 use starling_core::object::{DroppedReceipt, Object};
 use starling_core::request::RequestTrace;
 
@@ -20,9 +21,9 @@ impl RecordBatch<'_> {
         change: impl FnOnce(&mut Self) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let known: Vec<RequestTrace> =
-            self.plain_object(at).into_iter().chain(incoming).flat_map(Object::receipts).collect();
+            self.object_with_receipts(at).into_iter().chain(incoming).flat_map(Object::receipts).collect();
         let answer = change(self)?;
-        if let Some(after) = self.plain_object(at).filter(|_| !known.is_empty()).cloned() {
+        if let Some(after) = self.object_with_receipts(at).filter(|_| !known.is_empty()).cloned() {
             let kept: Vec<RequestTrace> = after.receipts().collect();
             for trace in known.into_iter().filter(|trace| kept.binary_search(trace).is_err()) {
                 self.receipts.add(DroppedReceipt { trace, clock: after.clock().clone() });
@@ -36,22 +37,37 @@ impl RecordBatch<'_> {
     /// # Errors
     /// The log cannot be read.
     pub fn is_late_attempt(&self, at: Slot, write: &Mutation) -> Result<bool, StoreError> {
-        let (Some(object), Some(date)) = (self.plain_object(at), write.request.date()) else { return Ok(false) };
+        let (Some(object), Some(date)) = (self.object_with_receipts(at), write.request.date()) else {
+            return Ok(false);
+        };
         if Some(date) > object.receipt_horizon() || object.traces_of(write.request).next().is_some() {
             return Ok(false);
         }
         let logged = self.receipts.find(write.request)?;
-        Ok(logged.iter().any(|receipt| receipt.is_of(write.request, write.value.hash(), object)))
+        Ok(logged.iter().any(|receipt| receipt.is_of(write.request, write.receipt_hash(), object)))
     }
 
-    /// Supersedes the siblings that the log shows to be attempts of replaced writes.
+    /// Merges `incoming`, and then supersedes the siblings that the log shows to be attempts of replaced writes.
     ///
     /// # Errors
-    /// The log cannot be read, or the record cannot be changed.
-    pub fn drop_late_attempts(&mut self, at: Slot) -> Result<(), StoreError> {
+    /// The error of the merge. Or the log cannot be read, or the record cannot be changed.
+    pub fn merging_without_late_attempts(
+        &mut self,
+        at: Slot,
+        incoming: &Object,
+        merge: impl FnOnce(&mut Self) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let has_entries = self.records[at.0].name.bucket().properties().has_entries();
+        let typed_before = self.object_with_receipts(at).filter(|_| has_entries).cloned();
+        self.logging_receipts(at, Some(incoming), merge)?;
+        let Some(after) = self.object_with_receipts(at) else { return Ok(()) };
+        let requests: Vec<RequestId> = match &typed_before {
+            Some(before) => possibly_late_requests(before, after).into_iter().collect(),
+            None => after.possibly_late_siblings().map(|sibling| sibling.request).collect(),
+        };
         let mut logged = Vec::new();
-        for sibling in self.plain_object(at).into_iter().flat_map(Object::possibly_late_siblings) {
-            logged.extend(self.receipts.find(sibling.request)?);
+        for request in requests {
+            logged.extend(self.receipts.find(request)?);
         }
         if logged.is_empty() {
             return Ok(());
@@ -59,9 +75,10 @@ impl RecordBatch<'_> {
         self.write(at, |replica, batch| replica.drop_late_attempts(batch, &logged, Birth(rand::random())))
     }
 
-    fn plain_object(&self, Slot(at): Slot) -> Option<&Object> {
+    /// None for a strict key, which has its own memory of requests.
+    fn object_with_receipts(&self, Slot(at): Slot) -> Option<&Object> {
         let loaded = &self.records[at];
         let replica = loaded.replica.as_ref().ok()?;
-        loaded.name.bucket().properties().has_siblings().then(|| replica.object())
+        (!loaded.name.bucket().properties().uses_paxos()).then(|| replica.object())
     }
 }

@@ -195,11 +195,11 @@ impl Job {
                 let merge = |replica: &mut Replica, batch: &mut BatchContext| {
                     dropped.observe(&self.key, replica, |replica| replica.merge(batch, gc_fence, &object, role))
                 };
-                let merged = records.logging_receipts(at, Some(&object), |records| match arrival {
+                let merged = records.merging_without_late_attempts(at, &object, |records| match arrival {
                     Arrival::Replicated => records.write(at, merge),
                     Arrival::BulkCopy => records.copy(at, &object, merge),
                 });
-                Outcome::Merged(merged.and_then(|()| records.drop_late_attempts(at)), reply)
+                Outcome::Merged(merged, reply)
             }
             Change::Confirm { by, clock, reply } => {
                 Outcome::Confirmed(records.maintain(at, |replica, batch| replica.confirm(batch, by, &clock)), reply)

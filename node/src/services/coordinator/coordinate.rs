@@ -129,13 +129,13 @@ impl Coordinator {
             typed = typed.map(|typed| Box::new(typed.allowing_repeated_additions(true)));
         }
         let remembered_since = self.remembered_since(&put, time.now);
-        // A typed key keeps a receipt only for a user's own id.
-        let is_plain_retry =
-            typed.is_none() && (put.options.is_retry || put.options.receipt_only || remembered_since.is_some());
+        // The retry of an update or a delete of a typed key adds no entry, so it needs no receipt.
+        let may_add_twice = typed.is_none() || (put.options.update.is_none() && !put.is_delete());
+        let is_retry = put.options.is_retry || put.options.receipt_only || remembered_since.is_some();
         let write = Mutation {
             typed,
             seen,
-            is_retry: (is_plain_retry || put.options.keeps_receipt) && self.cluster.config.retry_receipts,
+            is_retry: ((may_add_twice && is_retry) || put.options.keeps_receipt) && self.cluster.config.retry_receipts,
             remembered_since,
             receipt_only: put.options.receipt_only,
             value: put.value,
@@ -277,7 +277,7 @@ impl Task {
             deadline: self.time_limit(),
             give_up_after: cluster.config.replica_timeout,
         };
-        match plan.shortage(|node| cluster.is_known_down(node)) {
+        match plan.shortage(|node| cluster.is_known_down(node) || self.request.distrusts(node)) {
             Some(shortage) => Err(self.too_few_primaries(cluster, &shortage)),
             None => Ok(plan),
         }

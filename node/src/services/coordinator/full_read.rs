@@ -163,7 +163,7 @@ impl Task {
                     Action::Answer(answer) => {
                         coordinator.count_hedges(&answer.replicas);
                         let needs_reread =
-                            self.key.bucket().properties().has_siblings() && machine.needs_reread(&answer);
+                            !self.key.bucket().properties().uses_paxos() && machine.needs_reread(&answer);
                         drop(reply.take().map(|reply| reply.send(Ok(Merged { answer, needs_reread }))));
                     }
                 }
