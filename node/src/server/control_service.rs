@@ -452,7 +452,7 @@ impl ControlService for Control {
         Ok(is_linked)
     }
 
-    async fn is_marked(self, bucket: BucketName) -> Result<bool, ControlError> {
+    async fn has_mark(self, bucket: BucketName) -> Result<bool, ControlError> {
         Ok(self.rights().sees(&bucket) && Box::pin(self.node.regions.is_marked(&bucket)).await?)
     }
 

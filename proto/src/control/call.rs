@@ -275,7 +275,7 @@ calls! {
     80 => fn mark_copied(bucket: BucketName) -> Result<bool, ControlError> { needs: Need::Write(bucket.clone()) }
     /// Whether [`mark_copied`] has marked the bucket. Asks a majority of the members. False if the caller may not see the
     /// bucket.
-    141 => fn is_marked(bucket: BucketName) -> Result<bool, ControlError> { needs: Login }
+    141 => fn has_mark(bucket: BucketName) -> Result<bool, ControlError> { needs: Login }
     /// Waits briefly until all writes that were acknowledged before the call have crossed all links. Returns none if they
     /// have, or if the bucket is not linked. Otherwise returns what is left to do, for people.
     81 => fn drain_links(bucket: BucketName, directions: Directions) -> Result<Option<String>, ControlError> {

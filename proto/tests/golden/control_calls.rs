@@ -112,7 +112,7 @@ fn size_calls(calls: &mut Examples) {
     let name = starling_core::transaction::SavedName { home: "a".into(), verdict: "b".into(), until: WallTime(9) };
     calls.add(&call::restore_names(vec![name]), &Ok(()));
     calls.add(&call::removed_users(), &Ok(vec!["alice".parse().unwrap()]));
-    calls.add(&call::is_marked(bucket()), &Ok(true));
+    calls.add(&call::has_mark(bucket()), &Ok(true));
     calls.add(&call::shows_names(), &true);
     calls.add(&call::lacks_bucket(bucket()), &true);
     calls.add(&call::prepare_overwriting(bucket()), &Ok(()));

@@ -22,8 +22,8 @@ async fn a_node_that_is_cut_off_neither_accepts_a_mark_nor_denies_one() {
     assert_eq!(alone.settings(LIMIT).await.unwrap().restored_at(&carts), None);
 
     cluster.control(1).await.unwrap().try_ask(call::mark_copied(views.clone()), LIMIT).await.unwrap();
-    assert!(alone.try_ask(call::is_marked(views.clone()), LIMIT).await.unwrap_err().is_incomplete());
+    assert!(alone.try_ask(call::has_mark(views.clone()), LIMIT).await.unwrap_err().is_incomplete());
     let other = cluster.control(2).await.unwrap();
-    assert!(other.try_ask(call::is_marked(views), LIMIT).await.unwrap());
-    assert!(!other.try_ask(call::is_marked(carts), LIMIT).await.unwrap());
+    assert!(other.try_ask(call::has_mark(views), LIMIT).await.unwrap());
+    assert!(!other.try_ask(call::has_mark(carts), LIMIT).await.unwrap());
 }

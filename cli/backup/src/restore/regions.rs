@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// # Errors
 /// The node reaches no majority of the members, or has failed.
 pub async fn is_marked(control: &ControlClient, bucket: &BucketName) -> Result<bool, Error> {
-    match control.try_ask(call::is_marked(bucket.clone()), CALL_TIMEOUT).await {
+    match control.try_ask(call::has_mark(bucket.clone()), CALL_TIMEOUT).await {
         Err(error) if error.kind() == ErrorKind::Unsupported => {
             Ok(control.settings(CALL_TIMEOUT).await?.restored_at(bucket).is_some())
         }

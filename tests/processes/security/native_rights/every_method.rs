@@ -169,7 +169,7 @@ impl Right {
         match request.name().strip_prefix("ControlService.").unwrap() {
             "whoami" | "oidc_login" | "layout" | "settings" | "time" | "former_cluster_ids" | "lacks_majority"
             | "sync_bucket" | "index_definitions" | "bucket_overview" | "last_cut" | "lacks_bucket" => Right::Login,
-            "is_marked" | "shows_names" => Right::Login,
+            "has_mark" | "shows_names" => Right::Login,
             "removed_users" => Right::Admin,
             "current_settings" => Right::Login,
             "has_run_transactions" => Right::List,
