@@ -45,6 +45,10 @@ impl LateEntries {
 /// of old entries. So a request counts only if the merge has brought one of its entries, or may have taken another
 /// of its entries or its receipt.
 pub fn possibly_late_requests(before: &Object, after: &Object) -> BTreeSet<RequestId> {
+    // A replica that gets its first copy, as in a rebuild, has logged nothing for the key.
+    if before.is_unwritten() {
+        return BTreeSet::new();
+    }
     let horizon = after.receipt_horizon();
     let is_old = |entry: &&Sibling| entry.began_by(horizon);
     let removed = before.siblings().iter().filter(is_old).filter(|entry| !after.has(&entry.dot));
