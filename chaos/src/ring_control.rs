@@ -46,13 +46,13 @@ impl TestCluster {
         Ok(())
     }
 
-    /// `init` makes only the plain bucket overwriting.
+    /// Makes the ordered bucket overwriting, because `init` does that only for the plain bucket.
     async fn overwrite_ordered(&self, member: NodeNumber, bucket: BucketName) -> Result<(), ChaosError> {
         let accepted = retry_until(Instant::now() + HEALING_LIMIT, || async {
             let control = self.control(member).await?;
             let prepared = control.try_ask(call::prepare_overwriting(bucket.clone()), COMMIT_TIMEOUT).await;
             match prepared {
-                // The nodes of release 5 have made both buckets overwriting.
+                // On nodes of release 5, `init` has made both buckets overwriting.
                 Err(error) if error.kind() == ErrorKind::Unsupported => Ok(()),
                 prepared => prepared.map_err(Error::into_details),
             }

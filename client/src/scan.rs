@@ -145,7 +145,8 @@ impl Scan {
     }
 
     /// Shows only states that a majority of their primaries holds, as a get does. Use this for a copy that the change feed
-    /// keeps current, because the feed has no event for a write that is lost with its only disk. Nodes of 0.1.5 ignore it.
+    /// keeps current, because the feed has no event for a write that is lost with its only disk. Nodes of 0.1.5 ignore
+    /// this option.
     pub fn wait_for_repair(mut self) -> Scan {
         self.request.options.wait_for_repair = true;
         self

@@ -37,8 +37,8 @@ pub struct ClientFiles {
 /// Connects over TCP with TLS, and logs in. It never sends a login in plain text.
 ///
 /// Before each new connection, the files are read again and the [`LoginSource`] is asked again. If that fails, the
-/// previous certificates or credentials stay in use. If a CA has left the file, the connections to nodes with its
-/// certificates end.
+/// previous certificates or credentials stay in use. If a CA has been removed from the file, the connections to nodes
+/// whose certificates it has signed are closed.
 #[derive(Clone)]
 pub struct ClientTls {
     shared: Arc<Shared>,

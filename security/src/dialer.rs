@@ -151,7 +151,7 @@ impl Dialer<'_> {
         }
     }
 
-    /// Host names are not verified, so any server under a trusted root could pose as a node, and would get the login.
+    /// Host names are not verified, so any server under a trusted root could pose as a node, and get the credentials.
     fn check_for_root_ca(&self, stream: &TlsStream<BoxedStream>) -> Result<(), HelloError> {
         if self.allows_root_ca {
             return Ok(());

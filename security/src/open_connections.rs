@@ -96,7 +96,7 @@ impl OpenConnections {
 }
 
 impl State {
-    /// Returns the current CAs. Closed connections are forgotten before the list grows.
+    /// Adds the connection, and returns the current CAs. Closed connections are dropped before the list grows.
     fn add(&mut self, connection: &Arc<Connection>) -> Arc<Trust> {
         if self.connections.len() == self.connections.capacity() {
             self.connections.retain(|connection| connection.strong_count() > 0);
@@ -122,7 +122,7 @@ impl Connection {
         self.writer.wake();
     }
 
-    /// Polls an operation unless the connection has ended. If the operation has to wait, the end wakes it too.
+    /// Polls an operation unless the connection has ended. [`Connection::end`] wakes a pending operation.
     fn poll<T>(
         &self,
         waker: &AtomicWaker,

@@ -338,7 +338,7 @@ def check(case: schemathesis.Case, response: schemathesis.Response) -> None:
     # Whether a bucket has a feed, or a key remembers an update, depends on earlier requests.
     if response.headers.get("x-starling-error") in (["feed_off"], ["unconfirmed"]):
         excluded += [checks.positive_data_acceptance, checks.negative_data_rejection]
-    # A key of a bulk request fails alone, for reasons that no schema has.
+    # A single key of a bulk request can fail for reasons that the schema does not describe.
     if response.status_code == 424:
         excluded += [checks.positive_data_acceptance, checks.negative_data_rejection]
     # The verdict of a strict key depends on earlier requests.

@@ -81,15 +81,15 @@ pub enum BackupError {
     Split(#[from] crate::Split),
     #[error(
         "the backup lacks the names of transactions, so this cluster would apply a restored transaction again if a client \
-         repeats it. Names can be in use until {}. If no client repeats a transaction from before the restore, pass \
-         `--allow-missing-names`",
+         repeats it. Names can be in use until {}. If no client will repeat a transaction from before the restore, \
+         pass `--allow-missing-names`",
         utc(*until)
     )]
     NamesNotSaved { until: WallTime },
     #[error(
         "the node's release cannot restore the names of transactions, so this cluster would apply a restored transaction \
-         again if a client repeats it: upgrade the nodes. If no client repeats a transaction from before the restore, pass \
-         `--allow-missing-names`"
+         again if a client repeats it: upgrade the nodes. If no client will repeat a transaction from before the \
+         restore, pass `--allow-missing-names`"
     )]
     NamesUnsupported,
     #[error("the backup has no bucket {0} at that time: `starling backup list` shows its buckets")]

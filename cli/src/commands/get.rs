@@ -33,9 +33,9 @@ Examples:
   starling get views home --type counters  as `starling counters get`
   starling get carts alice -o json | jq -r .context
 
-A file or a pipe gets a single value as it is, and text ends with a line break. To give it several siblings, pass --explain \
-or `-o json`. The context is for `starling put --context`, which replaces exactly what was read. It is shown with \
-siblings, with --explain, and in JSON.";
+A file or a pipe gets a single value as it is, and text ends with a line break. If the key has several siblings, \
+a file or a pipe needs --explain or `-o json`. The context is for `starling put --context`, which replaces exactly \
+what was read. It is shown with siblings, with --explain, and in JSON.";
 
 /// Read a key: its value, or all its siblings
 #[derive(Debug, Args)]
@@ -135,7 +135,7 @@ fn print_for_program(sibling: &Sibling, out: &Out) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A program would take a list of siblings for the value.
+/// Fails if there are several siblings, because a program would mistake their list for the value.
 fn only_sibling<'a, T>(key: &ObjectKey, siblings: &'a [T]) -> Result<&'a T, Failure> {
     match siblings {
         [only] => Ok(only),

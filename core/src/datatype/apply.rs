@@ -86,7 +86,8 @@ pub(crate) fn apply(
     Ok(Coordinated::Minted)
 }
 
-/// Gives the attempt that a repeated put has found a receipt, because a cut-off replica may hold yet another attempt (R38).
+/// Adds a receipt for the earlier attempt that a retried put has found, because a cut-off replica may hold yet another
+/// attempt (R38).
 fn add_late_receipt(
     object: &mut Object,
     own_counter: &mut Option<OwnCounter>,
@@ -207,8 +208,8 @@ impl<'a> Draft<'a> {
         let kept: BTreeSet<Dot> = entries.chain(self.resets.values().map(|(_, dot)| *dot)).collect();
         let mut stamp = next_stamp(object, write);
         if write.is_retry && !self.typed.is_update() {
-            // A receipt knows its attempt by the timestamp. Two coordinators whose clocks are behind the key's last write
-            // would both choose the next tick.
+            // A receipt identifies its attempt by the timestamp. Without the random ticks, two coordinators whose
+            // clocks are behind the key's last write would both choose the next tick.
             stamp = Hlc(stamp.0.saturating_add(1 + write.fresh_birth.0 % RETRY_TICKS));
         }
         let mut after = object.clone();

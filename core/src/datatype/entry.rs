@@ -90,7 +90,7 @@ impl EntryHash {
         EntryHash(ValueHash((request.0 & Self::REQUEST) | ((addition as u64) << 1) | u64::from(holds_other_writes)))
     }
 
-    /// The same for all attempts of an addition, whatever each attempt has replaced.
+    /// A hash that is the same for all attempts of an addition, whatever each attempt has replaced.
     pub fn of_addition(self) -> ValueHash {
         ValueHash(self.0.0 & !Self::HOLDS_OTHER_WRITES)
     }

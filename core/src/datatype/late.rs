@@ -12,7 +12,7 @@ use crate::ids::RequestId;
 use crate::object::{Object, Sibling};
 use crate::request::RequestTrace;
 
-/// The entries that an attempt with a receipt has added too, and has lost since.
+/// Recognises the entries of a late attempt whose counterparts, from the attempt with the receipt, have been removed.
 pub(crate) struct LateEntries {
     receipts: Vec<RequestTrace>,
     /// The entries that remain of the attempts with a receipt.
@@ -42,7 +42,7 @@ impl LateEntries {
 }
 
 /// The requests to look up in the log of dropped receipts, after a merge has changed a typed key. A key can have thousands
-/// of old entries. So a request counts only if the merge has brought one of its entries, or may have taken another
+/// of old entries. So a request is included only if the merge has added one of its entries, or may have removed another
 /// of its entries or its receipt.
 pub fn possibly_late_requests(before: &Object, after: &Object) -> BTreeSet<RequestId> {
     // A replica that gets its first copy, as in a rebuild, has logged nothing for the key.

@@ -11,8 +11,8 @@ use std::time::Duration;
 use crate::ids::NodeId;
 use crate::wall::WallTime;
 
-/// A longer time between two reviews is a pause. Peers need longer than this to give up on a node. Pauses are measured
-/// by the wall clock, which also advances while the machine is suspended.
+/// A gap of this length between two reviews counts as a pause of the process. Peers need longer than this to give up on
+/// a node. Pauses are measured by the wall clock, which also advances while the machine is suspended.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// What a node knows about the age of its settings.
@@ -21,7 +21,7 @@ pub struct CatchUp {
     /// None before the first review, which comes before the node serves.
     last_review: Option<WallTime>,
     state: State,
-    /// The last fetch from each peer that has answered ever since.
+    /// The last fetch from each peer. The entry is dropped when the peer stops answering.
     fetches: BTreeMap<NodeId, (Fetch, Progress)>,
     fetches_begun: u64,
 }
@@ -31,7 +31,7 @@ enum State {
     Current,
     #[default]
     Behind,
-    /// Like `Behind`, and the node's view of gossip may be as old as its settings.
+    /// Like `Behind`, but the node's view of gossip may be out of date too.
     BehindAfterPause,
 }
 

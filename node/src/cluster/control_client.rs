@@ -52,7 +52,7 @@ impl Cluster {
         let (control, hello) = self.control_and_hello_at(address).await?;
         anyhow::ensure!(hello.cluster == Some(cluster), "a node of another cluster answers at {address}");
         let theirs = control.ask(call_within(SETTINGS_TIMEOUT), &call::settings()).await?;
-        // A node whose disk is full or slow can still learn that it lacks nothing.
+        // Equal settings need no write, so the fetch succeeds even if this node's disk is full or slow.
         if theirs == *self.store.settings() {
             return Ok(());
         }

@@ -247,7 +247,8 @@ impl Cluster {
         tracing::debug!(peer = %link.node, class = ?link.class, "disconnected");
     }
 
-    /// The regular reviews of settings could miss a short interruption, and would begin a fetch late.
+    /// Reviews the settings at once, because the periodic review could miss a short disconnection, and would begin a
+    /// fetch late.
     fn note_change_of(self: &Arc<Self>, link: &Link) {
         if link.class == Class::Peer {
             self.review_settings();

@@ -1,5 +1,5 @@
-//! Fetches the bucket settings that this node may have missed while it was down, frozen or cut off, before it uses its
-//! own. [`CatchUp`] decides when. A node that is current sends nothing.
+//! Fetches the bucket settings that this node may have missed while it was down, frozen or cut off, before it uses any
+//! setting. [`CatchUp`] decides when to fetch. A node that is current sends nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ impl Cluster {
     }
 
     /// Waits until this node has the settings of a majority, or of all peers that answer. Returns the peers that may
-    /// still know more than this node.
+    /// still have newer settings than this node.
     pub async fn catch_up_on_settings(self: &Arc<Self>, patience: Duration) -> BTreeSet<NodeId> {
         self.review_settings();
         let has_ended = |catch_up: &CatchUp| catch_up.is_current(self.store.wall()) || !catch_up.is_fetching();

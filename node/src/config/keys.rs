@@ -192,8 +192,10 @@ pub const KEYS: &[Key] = &[
              eighth of the time, and the repair of a missing copy gets at least half",
         ),
     key("anti_entropy_interval", "10s", "The pause between two comparisons of replicas"),
-    key("reap_after", "1h", "The minimum age of a tombstone before tombstone GC starts for it")
-        .with_details("A later retry fails with `request_forgotten`. With an undated id of your own, it is a new write"),
+    key("reap_after", "1h", "The minimum age of a tombstone before tombstone GC starts for it").with_details(
+        "A retry that comes later than this fails with `request_forgotten`. With an undated id of your own, the retry \
+         is a new write",
+    ),
     key(
         "expiry_margin",
         "1day",

@@ -70,11 +70,11 @@ impl Preconditions {
         self.need_a_read() || self.if_none_match.is_some()
     }
 
-    /// A date misses a second write within the same second, so it cannot protect a write. `If-Match` overrides the date.
+    /// A date cannot distinguish two writes in the same second, so it cannot guard a write. `If-Match` overrides it.
     ///
     /// # Errors
     ///
-    /// 400 if a date would decide.
+    /// 400 for `If-Unmodified-Since` without `If-Match`.
     pub fn refuse_date(&self) -> Result<(), HttpError> {
         if self.if_unmodified_since.is_some() && self.if_match.is_none() {
             let message = "If-Unmodified-Since cannot be exact, so a write refuses it: use If-Match with the ETag";

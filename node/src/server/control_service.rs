@@ -300,7 +300,7 @@ impl ControlService for Control {
     }
 
     async fn shows_names(self) -> bool {
-        // Each build with this feature also shows the names.
+        // Every node with this feature also shows the names of transactions in scans and feeds.
         self.node.cluster.all_members_have(Features::NAMES_PER_USER)
     }
 

@@ -271,7 +271,7 @@ calls! {
         needs: Admin, audit: format!("send the unshipped writes to {}", tail.name), if tail.sends
     }
     /// Notes that a bucket gets copies of values, so that no later link joins the bucket with the originals. Returns whether
-    /// the bucket is linked already, once a majority of the members has stored the mark.
+    /// the bucket is linked already. The call returns once a majority of the members has stored the mark.
     80 => fn mark_copied(bucket: BucketName) -> Result<bool, ControlError> { needs: Need::Write(bucket.clone()) }
     /// Whether [`mark_copied`] has marked the bucket. Asks a majority of the members. False if the caller may not see the
     /// bucket.

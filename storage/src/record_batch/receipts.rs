@@ -75,7 +75,7 @@ impl RecordBatch<'_> {
         self.write(at, |replica, batch| replica.drop_late_attempts(batch, &logged, Birth(rand::random())))
     }
 
-    /// None for a strict key, which has its own memory of requests.
+    /// None for a strict key, which remembers requests without receipts.
     fn object_with_receipts(&self, Slot(at): Slot) -> Option<&Object> {
         let loaded = &self.records[at];
         let replica = loaded.replica.as_ref().ok()?;

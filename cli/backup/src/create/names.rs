@@ -49,7 +49,7 @@ struct Names<'a> {
 
 impl Reading<'_> {
     /// `ends` are the ends of the logs after the barrier of the point's cut. If the backup has no access to the
-    /// names, the point has none, and a restore into another cluster refuses it.
+    /// names, the point has no names, and a restore into another cluster refuses the point.
     pub(super) async fn save_names(
         &self,
         control: &ControlClient,
@@ -92,7 +92,7 @@ impl Reading<'_> {
             && self.open_names(control).await.is_ok_and(|access| access != Access::None)
     }
 
-    /// Turns the feed of the names on, if the user may do that.
+    /// Finds out how the backup can read the names. Turns their feed on, if the user may do that.
     async fn open_names(&self, control: &ControlClient) -> Result<Access, Error> {
         let are_shown = match control.ask(call::shows_names(), CALL_TIMEOUT).await {
             Err(error) if error.kind() == ErrorKind::Unsupported => false,

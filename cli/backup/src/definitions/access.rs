@@ -120,7 +120,8 @@ impl SavedAccess {
         let in_cluster = match control.ask_access(call::removed_users(), CALL_TIMEOUT).await {
             Ok(removed) => removed.iter().map(ToString::to_string).collect(),
             Err(error) if error.kind() != ErrorKind::Unsupported => return Err(error.into()),
-            // An older node does not tell. But the cluster that was backed up has had all saved users.
+            // An older node does not report removed users. But the backed-up cluster once had all saved users, so it
+            // has removed those that it lacks.
             Err(_) if removals.is_own_cluster => self.users_missing_from(own),
             Err(_) => BTreeSet::new(),
         };

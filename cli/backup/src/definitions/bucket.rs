@@ -28,7 +28,8 @@ pub(crate) struct SavedBucket {
     replicas: Option<u8>,
     /// `keep` or `last-write-wins`.
     siblings: String,
-    /// The bucket had last-write-wins only because its namesake had asked for that mode.
+    /// The bucket was last-write-wins only because its namesake, the plain or ordered bucket of the same name, had
+    /// been made overwriting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refuses_values: bool,
     /// The settings that had a value, as the nodes store them.
@@ -219,7 +220,8 @@ fn is_valid(setting: &str, text: &str) -> bool {
     setting.parse::<AnySetting>().is_ok_and(|setting| setting.check(text).is_ok())
 }
 
-/// Call this before the bucket gets last-write-wins. A node of release 5 does not know the call.
+/// Makes the bucket's namesake refuse values, or fails if the namesake has keys. Call this before the bucket becomes
+/// last-write-wins. Does nothing on a node of release 5, which does not know the call.
 async fn protect_namesake(control: &ControlClient, bucket: BucketName) -> Result<(), BackupError> {
     match control.try_ask(call::prepare_overwriting(bucket), OVERWRITE_TIMEOUT + CALL_TIMEOUT).await {
         Err(error) if error.kind() != ErrorKind::Unsupported => Err(error.into()),

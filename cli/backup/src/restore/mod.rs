@@ -174,8 +174,8 @@ impl Restore {
         Ok(restore)
     }
 
-    /// What all workers restore together, for the checks before the first write. Workers do not hear of each other's
-    /// refusals, so each worker has to find them all. Use the result only for checks.
+    /// The restore of all partitions, for the checks before the first write. A worker does not learn that another
+    /// worker has refused, so each worker has to check all partitions. Use the result only for checks.
     ///
     /// None without `partitions`, and for a resumed restore, which has passed these checks and has begun to write.
     ///

@@ -25,7 +25,7 @@ const WAIT_BEFORE: Duration = Duration::from_secs(30);
 const WAIT_AFTER: Duration = Duration::from_secs(60 * 60);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Whether a restore or an import has marked the bucket before its first write.
+/// Whether a restore or an import has marked the bucket. Both set the mark before their first write.
 ///
 /// # Errors
 /// The node reaches no majority of the members, or has failed.

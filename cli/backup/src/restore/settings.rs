@@ -33,7 +33,7 @@ impl Restore {
         buckets.filter(|bucket| self.saved_bucket(bucket).is_some_and(|saved| !saved.is_understood())).collect()
     }
 
-    /// Changes nothing.
+    /// Checks the plain or ordered buckets that share their sibling mode with a restored bucket. Changes nothing.
     ///
     /// # Errors
     /// A restored sibling mode would hide the siblings of a bucket that was not last-write-wins in the backup.
@@ -52,9 +52,9 @@ impl Restore {
             let page = self.client.bucket_named(other.clone()).keys().limit(1).send().await;
             if page.is_ok_and(|page| !page.keys.is_empty()) {
                 return Err(BackupError::Invalid(format!(
-                    "the bucket {name} of the type `{of_type}` has keys, and would become last-write-wins with its \
-                     restored namesake: restore into another bucket with --into, or first run `starling bucket \
-                     overwrite {name} --both-types`",
+                    "the bucket {name} of the type `{of_type}` has keys, and would become last-write-wins together \
+                     with the restored bucket of the same name: restore into another bucket with --into, or first run \
+                     `starling bucket overwrite {name} --both-types`",
                     name = other.as_str(),
                     of_type = other.bucket_type(),
                 )));
@@ -160,7 +160,7 @@ impl Restore {
         with_keys.find_map(|(_, definitions)| definitions.as_ref()?.bucket(bucket))
     }
 
-    /// The destination of the bucket or of its namesake, if the restore has only that one as last-write-wins.
+    /// If the restore makes only one of the bucket and its namesake overwriting, returns the destination of that one.
     fn overwrites_alone(&self, bucket: &BucketName) -> Option<BucketName> {
         let saved = self.saved_bucket(bucket).filter(|saved| saved.overwrites())?;
         let namesake = namesake_of(bucket)?;
@@ -171,7 +171,8 @@ impl Restore {
         (!both_ask).then(|| self.options.destination_of(bucket))
     }
 
-    /// A bucket that was last-write-wins has to take its values, even if it now has that mode from its namesake.
+    /// Makes each bucket that was overwriting in the backup accept values. A bucket refuses values if it is
+    /// last-write-wins only because of its namesake.
     async fn accept_overwriting(&self, control: &ControlClient, settings: &Settings) -> Result<(), BackupError> {
         for (bucket, into) in self.buckets() {
             if self.saved_bucket(bucket).is_some_and(SavedBucket::asks_to_overwrite)
@@ -194,7 +195,7 @@ impl Restore {
     }
 }
 
-/// The other bucket with the same sibling mode.
+/// The plain or ordered bucket of the same name, which shares this bucket's sibling mode.
 fn namesake_of(bucket: &BucketName) -> Option<BucketName> {
     bucket.sharing_rules().into_iter().find(|other| other != bucket)
 }

@@ -92,7 +92,7 @@ impl Restore {
         }
     }
 
-    /// One of several workers does not know when the other workers start, and so which point and which keys they find.
+    /// A worker does not know when the other workers start, so it does not know which point and which keys they find.
     fn check_worker(&self, has_run_transactions: bool) -> Result<(), Split> {
         if self.options.partitions.is_none() {
             Ok(())

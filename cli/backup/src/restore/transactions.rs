@@ -71,7 +71,8 @@ impl Restore {
         Ok(())
     }
 
-    /// The partitions of one worker can have the names of transactions on another worker's table.
+    /// Includes the buckets of other workers, because this worker's partitions can hold the names of transactions on
+    /// their tables.
     fn needs_names(&self) -> bool {
         let mut buckets = self.buckets().into_iter().map(|(bucket, _)| bucket).chain(&self.plan.elsewhere);
         !self.plan.is_own_cluster
@@ -126,7 +127,7 @@ impl Restore {
     }
 }
 
-/// The point of a backup worker has the names in its partitions, even if it has no strict bucket.
+/// The whole point of a backup worker should have the names in its partitions, even if the point has no strict bucket.
 fn lacks_names(Source { point, buckets, .. }: &Source) -> bool {
     let has_strict_keys = buckets.keys().any(|bucket| bucket.properties().uses_paxos());
     let should_have_names = match point.whole {

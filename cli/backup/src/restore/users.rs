@@ -16,7 +16,7 @@ impl Restore {
     /// workers may call this at once.
     ///
     /// # Errors
-    /// The cluster has failed or is open, or the user lacks the permission `admin`.
+    /// The cluster has failed or has no authentication, or the user lacks the permission `admin`.
     pub async fn restore_users(&self, revived: &[UserName]) -> Result<RestoredUsers, BackupError> {
         let mut sources = self.plan.sources.iter().zip(&self.definitions);
         let newest = sources.find_map(|(source, definitions)| Some((&source.point, definitions.as_ref()?.access()?)));
@@ -29,8 +29,8 @@ impl Restore {
         saved.restore(&self.control().await?, self.options.replaces, removals).await
     }
 
-    /// The saved users that the newest point with users lacks. A new cluster knows nothing of these removals. Skips the
-    /// points that cannot be read, because damage is a reason to restore an earlier time.
+    /// The saved users that are missing from the newest point that has users. A new cluster knows nothing of these
+    /// removals. Skips unreadable points, because damage to them may be the reason for restoring an earlier point.
     async fn removed_after(&self, point: &Manifest, saved: &SavedAccess) -> Result<BTreeSet<String>, BackupError> {
         let mut later = self.catalog.heads().await?;
         later.retain(|head| head.has_users && head.closed > point.closed && head.is_of_cluster(&point.scope.cluster));

@@ -45,7 +45,8 @@ point. If the cluster or the target fails, it keeps trying for an hour. After th
 fails if that takes over 45 s or a second signal arrives.";
 
 const LACKS_NAMES: &str = "the backup lacks the names of transactions, so a restore into another cluster will need \
-    `--allow-missing-names`: saving them needs `read` and `list` on `$transactions`, and this release on all members";
+    `--allow-missing-names`. To save the names, the user needs `read` and `list` on `$transactions`, and all members \
+    have to run this release";
 
 /// Without `--follow`, the command fails if none of this many points is complete through its start.
 const MOST_POINTS: usize = 10;

@@ -40,8 +40,8 @@ first write if it would restore only some of them.
 Restore a linked bucket in one region at a time. The links carry the restored values to the other regions.";
 
 const CONTINUES: &str = "a part may be restored already; the same command continues";
-const CHECKS_ALL_WORKERS: &str =
-    "a worker checks all partitions, so that no worker writes while another refuses; --check-own-partitions skips that";
+const CHECKS_ALL_WORKERS: &str = "each worker checks all partitions, so that no worker writes its part of a restore \
+    that another worker refuses; with --check-own-partitions, a worker checks only its own partitions";
 const RESTORES_SETTINGS: &str = "--replace also restores the rules and settings of each bucket";
 
 /// Restore buckets from a backup, as they were at a point in time
@@ -264,7 +264,8 @@ async fn plan(args: &RestoreArgs, progress: &Progress, global: &Global, out: &Ou
     Ok(restore)
 }
 
-/// One of several workers makes the checks of all workers, and reads all their files. Returns whether it has done so.
+/// If this restore is one of several workers, checks the partitions and reads the files of all workers. Returns whether
+/// it has done so.
 async fn check_all_workers(args: &RestoreArgs, restore: &Restore) -> Result<bool, BackupError> {
     if args.check_own_partitions {
         return Ok(false);

@@ -129,7 +129,7 @@ async fn plan(session: &AdminSession, dead: &BTreeSet<NodeName>) -> Result<(Plan
     Ok((plan, impact))
 }
 
-/// A full node refuses writes, so the change could not finish. Unlike for a commit, more nodes are no remedy: no node
+/// A full node refuses writes, so the change could not finish. The hint does not suggest adding nodes, because no node
 /// can join without a majority, or before the change has finished.
 fn check_disk_space(full_disks: &[String]) -> Result<(), Failure> {
     let Some(shortage) = full_disks.first() else { return Ok(()) };

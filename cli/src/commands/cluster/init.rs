@@ -32,8 +32,8 @@ Examples:
   starling cluster init --bucket sessions:lww --bucket cache:n=2,lww
 
 Run it once, on any node: nodes never form a cluster by themselves. The number of partitions and replicas and the rules of \
-buckets are part of the layout; the defaults for r and w, and limits, are settings. `lww` means the plain bucket: the ordered \
-bucket of that name refuses values until `starling bucket overwrite NAME --type ordered`.";
+buckets are part of the layout; the defaults for r and w, and limits, are settings. `lww` applies only to the plain \
+bucket: the ordered bucket of that name refuses values until you run `starling bucket overwrite NAME --type ordered`.";
 
 /// Create a cluster from running nodes
 #[derive(Debug, Args)]

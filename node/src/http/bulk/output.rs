@@ -94,7 +94,7 @@ impl<T> KeyResult<T> {
         }
     }
 
-    /// A failed condition is an answer too.
+    /// Whether the key has no error other than a failed condition.
     pub fn is_answered(&self) -> bool {
         self.error.is_none() || self.outcome == Outcome::ConditionNotMet
     }

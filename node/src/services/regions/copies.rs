@@ -2,7 +2,7 @@
 //! is a hidden setting of the bucket. It follows the copies into other regions, and is never removed. Each restore
 //! renews the mark, because a repetition compares the time of its write with the time of the mark.
 //!
-//! A mark counts once a majority of the members has stored it, and a search for marks asks a majority.
+//! A mark is acknowledged once a majority of the members has stored it, and a search for marks asks a majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -106,7 +106,7 @@ impl Regions {
     async fn sync_mark(&self, bucket: &BucketName) -> Result<(), ControlError> {
         self.bucket_config.confirm_majority(bucket).await.map_err(|error| match error {
             ControlError::Waiting(_) => ControlError::Waiting(format!(
-                "{} reaches no majority of the members, which restores and imports need for the mark of {}",
+                "{} reaches no majority of the members, which a restore or an import needs to mark {}",
                 self.cluster.config.name,
                 bucket.label()
             )),

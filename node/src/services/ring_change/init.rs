@@ -149,8 +149,8 @@ impl ClusterInit {
         })
     }
 
-    /// The first layout names only plain buckets, so their ordered namesakes have not asked for last-write-wins. The
-    /// marks have the same version on all members, and that version is lower than that of any later mark.
+    /// Marks only the plain buckets as overwriting, because the first layout does not name the ordered buckets of the
+    /// same names. The marks have the same version on all members, which is lower than the version of any later mark.
     async fn protect_namesakes(&self, layout: &Layout) -> Result<(), ControlError> {
         let mut marks = Settings::default();
         for (bucket, _) in layout.buckets().iter().filter(|(_, rules)| rules.mode == SiblingMode::LastWriteWins) {

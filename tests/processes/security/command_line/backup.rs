@@ -122,7 +122,7 @@ async fn a_backup_by_a_user_who_may_not_read_the_names_restores_into_another_clu
         assert!(text(&new.error(4, &delivery(name))["message"]).contains("before a restore"));
     }
 
-    // A point must not inherit the claim of its parent to have the names.
+    // A point that could not read the names must not claim to have them because its parent has them.
     old.json(0, &["role", "set", "backup", "read:stock", "list:stock", "settings:stock"]);
     old.json(0, &delivery("wednesday"));
     old.json(0, &create);

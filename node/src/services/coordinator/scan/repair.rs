@@ -1,9 +1,9 @@
 //! Makes a step show only states that a majority of the primaries holds. The feed and backups ask for that, because no
-//! event follows if the cluster loses a write with its only disk. Their copy would keep that write for good.
+//! event follows if the only disk with a write is lost. The consumer or the backup would keep that write for good.
 //!
-//! A record that too few primaries hold is replaced by the result of a get, which repairs the others. If the repairs fail,
-//! as on full disks, that result is the older state that a majority holds. So a key stops a scan only while a get of the
-//! key fails too.
+//! A record that too few primaries hold is replaced by the result of a get, which repairs the other primaries. If
+//! the repairs fail, as on full disks, that result is the older state that a majority holds. So a key stops a scan only
+//! while a get of the key fails too.
 
 use std::sync::Arc;
 use std::time::Instant;
