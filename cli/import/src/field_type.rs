@@ -29,7 +29,7 @@ pub enum FieldType {
     /// With its decimal separator, if the user has named one.
     Number(Option<char>),
     Boolean,
-    /// In ISO 8601 or another usual form. A date such as `01/02/2026` needs the order of its day and its month.
+    /// In ISO 8601 or another common format. A date such as `01/02/2026` needs the order of its day and its month.
     Time(Option<DateOrder>),
     FormattedTime(TimeFormat),
 }

@@ -1,6 +1,6 @@
 //! Reads numbers as programs and spreadsheets write them. No error contains a value.
 //!
-//! A number is read once with a decimal point and once with a decimal comma. It is refused if the two readings differ.
+//! A number is read once with a decimal point and once with a decimal comma. It is refused if the two results differ.
 
 use std::fmt;
 
@@ -12,10 +12,10 @@ const MINUS_SIGNS: [char; 2] = ['-', '\u{2212}'];
 /// Beyond this exponent, a program that writes floats may have rounded the integer.
 const MAX_INTEGER_EXPONENT: usize = 14;
 const NOT_A_NUMBER: &str = "is not a number: remove units and words, or keep them with the type `text`";
-const AMBIGUOUS: &str = "has a separator that may group thousands or begin the decimals: use the type `number:.` if \
+const AMBIGUOUS: &str = "could have a thousands separator or a decimal separator: use the type `number:.` if \
                          the file has decimal points, or `number:,` if it has decimal commas";
 
-/// Is displayed in the syntax of JSON, with all its digits.
+/// A parsed number. `Display` writes it as a JSON number, with all its digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Number<'a> {
     is_negative: bool,
@@ -94,7 +94,7 @@ fn is_shortened(text: &str) -> bool {
     cells::is_shortened(text) && text.split_once("E+").is_some_and(is_large)
 }
 
-/// The amount of a negative number: `-5`, or `(5)` and `5-` as in accounts. But the price `5.-` is positive.
+/// A negative number without its sign: `-5`, or `(5)` and `5-` as in accounting. But the price `5.-` is positive.
 fn negated(text: &str) -> Option<&str> {
     let before_minus = || text.strip_suffix('-').filter(|amount| amount.ends_with(|c: char| c.is_ascii_digit()));
     text.strip_prefix(MINUS_SIGNS).or_else(|| text.strip_circumfix('(', ')')).or_else(before_minus)

@@ -1,4 +1,4 @@
-//! Reads times, in a usual form or in a format of `strptime`. No error contains a value.
+//! Reads times, in a common format or in a format of `strptime`. No error contains a value.
 //!
 //! A time is a `DateTime` in UTC, because jiff's `Timestamp` ends before 9999-12-31, the usual date for "no end".
 
@@ -22,7 +22,7 @@ pub const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
 const OFFSETS: [&str; 3] = ["%z", "%:::z", "Z"];
 /// Other names are ambiguous, such as CST, or have several offsets in a year.
 const NAMES_OF_UTC: [&str; 3] = ["UTC", "GMT", "Z"];
-/// The dates that have only one reading.
+/// The date formats that are unambiguous.
 const PLAIN_DATES: [&str; 8] =
     ["%Y-%m-%d", "%Y/%m/%d", "%Y.%m.%d", "%d %b %Y", "%d %B %Y", "%d-%b-%Y", "%b %d, %Y", "%B %d, %Y"];
 const DAY_FIRST_DATES: [&str; 3] = ["%d/%m/%Y", "%d.%m.%Y", "%d-%m-%Y"];
@@ -104,9 +104,10 @@ impl TimeFormat {
     }
 }
 
-/// Reads ISO 8601, or a usual date with a year of four digits and an optional time of day.
+/// Reads ISO 8601, or a date in a common format with a year of four digits and an optional time of day.
 ///
-/// Without `order`, even `30/11/2026` is refused. Otherwise an import would work or fail by the day of the month.
+/// Without `order`, even `30/11/2026` is refused. Otherwise the success of an import would depend on the days
+/// in its file.
 pub fn read_usual(text: &str, order: Option<DateOrder>) -> Result<DateTime, &'static str> {
     if let Some(time) = read_iso(text) {
         return time;

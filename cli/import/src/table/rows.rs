@@ -163,7 +163,7 @@ fn row_record(row: &csv::StringRecord, table: &Table) -> Result<Content, String>
     };
     let key_field = |&column: &usize| {
         let (name, cell) = (header[column].as_str(), fields[column]);
-        // A number such as `1.5E+03` is no damaged key if its column has a numeric type.
+        // In a column with a numeric type, `1.5E+03` is a number, and not a key that a spreadsheet has damaged.
         let is_number = matches!(table.types.get(&column), Some(FieldType::Integer | FieldType::Number(_)));
         let text = if (is_exact || is_number) && !cell.is_empty() { cell.to_owned() } else { cells::key(cell, name)? };
         Ok((name, typed(column, &text)?))
