@@ -261,6 +261,8 @@ faults! {
     ForgetRetries = "forget-retries",
     /// R38: a replica ignores its log of dropped receipts, so a late attempt returns after many newer retries.
     ForgetDroppedReceipts = "forget-dropped-receipts",
+    /// R67: a node uses its own bucket settings although it may have missed a change.
+    UseStaleSettings = "use-stale-settings",
     /// A fast read assumes that every fingerprint matches the coordinator's copy.
     TrustAnyFingerprint = "trust-any-fingerprint",
     /// R38: a late receipt marks its write as superseded, without proof.

@@ -1,4 +1,4 @@
-//! Decides whether a node can have missed a change of settings, and which peers it has to ask.
+//! Decides whether a node can have missed a change of settings, and which peers it has to ask (R67).
 //!
 //! A change is acknowledged once a majority of the members has stored it. So a node is *current* once it has merged the
 //! settings of a majority, itself included. It stays current while a majority answers it, because each change is also
@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::fault::{self, Fault};
 use crate::ids::NodeId;
 use crate::wall::WallTime;
 
@@ -53,7 +54,9 @@ pub enum Progress {
 impl CatchUp {
     /// Whether the node knows every acknowledged change.
     pub fn is_current(&self, now: WallTime) -> bool {
-        self.last_review.is_none() || (self.state == State::Current && !self.was_paused(now))
+        self.last_review.is_none()
+            || (self.state == State::Current && !self.was_paused(now))
+            || fault::is_on(Fault::UseStaleSettings)
     }
 
     /// Call this several times a second, and when a connection begins or ends. `answering` are the peers whose

@@ -11,6 +11,7 @@ mod faults;
 mod final_checks;
 mod indexes;
 mod late_attempts;
+mod missed_settings;
 mod operator;
 mod regions;
 mod restored_copies;
@@ -285,7 +286,8 @@ impl Simulation {
             .or_else(|| self.disturb_open_cut())
             .or_else(|| self.abandon_commit())
             .or_else(|| self.restore_from_copies())
-            .or_else(|| self.roll_back_to_staggered_snapshots());
+            .or_else(|| self.roll_back_to_staggered_snapshots())
+            .or_else(|| self.write_after_missed_setting());
         self.finish(failure)
     }
 

@@ -36,7 +36,7 @@ impl Simulation {
     /// The first attempt is either stored by the primary that is cut off, or reaches any primary after the cut.
     pub(super) fn send_late_attempt(&mut self) -> Option<String> {
         let mut rng = rng_for(self.scenario.seed, "late attempt");
-        if !self.suits_late_attempt() || !rng.random_bool(CHANCE) {
+        if !self.suits_scripted_failure() || !rng.random_bool(CHANCE) {
             return None;
         }
         self.injected.push("first attempt after many retries");
@@ -58,7 +58,7 @@ impl Simulation {
 
     /// A lost disk loses its log of receipts, and a wrong clock changes which siblings are looked up. Runs with strict
     /// keys or an operator have last steps of their own.
-    fn suits_late_attempt(&self) -> bool {
+    pub(super) fn suits_scripted_failure(&self) -> bool {
         let scenario = &self.scenario;
         scenario.strict.is_none()
             && scenario.region.is_none()
