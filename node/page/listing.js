@@ -104,7 +104,7 @@ function searchesOf(route) {
 async function withValues({ type, bucket }, keys, signal) {
   if (keys.length === 0) return [];
   const options = { method: "POST", headers: { "content-type": "application/json" }, signal };
-  const target = url("v1/get-many", { type, bucket, return_errors: "true", ...quorumOf({ type }) });
+  const target = url("v1/get-many", { type, bucket, ...quorumOf({ type }) });
   const answer = await load(target, { ...options, body: JSON.stringify({ keys }) }).catch((error) =>
     error instanceof Refused ? { results: [], error } : Promise.reject(error),
   );
