@@ -38,6 +38,42 @@ async fn copies_of_a_secure_cluster_continue_with_their_users() {
     assert_eq!(texts(&carts.get("k1").await.unwrap()), ["apples"]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_a_copy_is_not_removed_if_its_partitions_would_fill_a_disk() {
+    let mut cluster = Cluster::start(NODES).await;
+    let carts = cluster.patient_client().await.bucket("carts").unwrap();
+    let mut saved: Vec<PathBuf> = Vec::new();
+    for index in 1..NODES {
+        saved.push(save_directory(&mut cluster, index).await);
+        for n in 0..20 {
+            carts.put(format!("after {index}, {n}"), "pears").w(level("all")).pw(level("all")).await.unwrap();
+        }
+    }
+    let id = cluster.status(1).await.unwrap().cluster.unwrap().to_string();
+    cluster.kill_all();
+    cluster.set_flags(&["--disk-reserve", "1000TiB"]);
+    for (index, saved) in (1..).zip(&saved) {
+        restore_directory(&cluster, index, saved);
+        cluster.launch(index);
+    }
+    let starling = Starling::of_node(&cluster, 1);
+    let restore = ["cluster", "restore-copies", "--without", "n5", "--cluster", &id];
+    let refusal = eventually("the command knows the disk space of the copies", || async {
+        let refusal = starling.run(&restore).stderr;
+        if refusal.contains("has room for only") { Ok(refusal) } else { Err(refusal) }
+    })
+    .await;
+    assert!(refusal.contains("--allow-full-disk"), "{refusal}");
+
+    // The option skips only the estimate. Each node still needs room for a second copy of its own data.
+    let allowed = [&restore[..], &["--allow-full-disk"]].concat();
+    eventually("the nodes check their own disks", || async {
+        let refusal = starling.run(&allowed).stderr;
+        if refusal.contains("not every copy is ready") { Ok(()) } else { Err(refusal) }
+    })
+    .await;
+}
+
 async fn restore_copies_of(mut cluster: Cluster) -> Cluster {
     let (starling, client) = (Starling::of(&cluster), cluster.client().await);
     let carts = client.bucket("carts").unwrap();

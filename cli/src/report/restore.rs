@@ -25,13 +25,7 @@ impl Report for RestoreReport {
                     shows them as filling until then";
         page.next(next);
         for name in without {
-            page.labelled(
-                "next:",
-                Tone::Warn,
-                format!(
-                    "the others wait for {name}: start it on an empty directory, or `starling cluster remove {name}`"
-                ),
-            );
+            page.labelled("note:", Tone::Warn, format!("{name} is removed, and the others take over its partitions"));
         }
     }
 }
@@ -51,12 +45,12 @@ pub mod tests {
     }
 
     #[test]
-    fn a_member_without_a_copy_needs_another_step() {
+    fn a_member_without_a_copy_is_reported_as_removed() {
         let text = report().human(Terminal::plain());
         assert!(
             text.starts_with("the copies of cluster 00000000000000c1 continue as 00000000000000c2: n1, n2\n"),
             "{text}"
         );
-        assert!(text.contains("the others wait for n3: start it on an empty directory"), "{text}");
+        assert!(text.contains("n3 is removed"), "{text}");
     }
 }

@@ -32,13 +32,15 @@ struct SavedUser {
 /// The command that restores one user or role, or why there is none.
 type Step = Result<AccessCommand, Box<dyn Error + Send + Sync>>;
 
-/// What a restore knows of removed users before it asks the cluster.
+/// What a restore knows of removed users and roles before it asks the cluster.
 pub(crate) struct Removals {
-    /// The users that a later point of the backup lacks.
-    pub in_backup: BTreeSet<String>,
+    /// The users and roles of the newest point, if that point is later than the restored point.
+    pub newest: Option<SavedAccess>,
     pub is_own_cluster: bool,
     /// The users that are restored even if they were removed.
-    pub revived: BTreeSet<String>,
+    pub revived_users: BTreeSet<String>,
+    /// The roles that are restored even if they were removed.
+    pub revived_roles: BTreeSet<String>,
 }
 
 /// What a restore of users and roles has left out.
@@ -64,7 +66,7 @@ impl SavedAccess {
         self.users.len()
     }
 
-    pub fn users_missing_from(&self, other: &SavedAccess) -> BTreeSet<String> {
+    fn users_missing_from(&self, other: &SavedAccess) -> BTreeSet<String> {
         self.users.keys().filter(|name| !other.users.contains_key(*name)).cloned().collect()
     }
 
@@ -75,10 +77,18 @@ impl SavedAccess {
         removals: Removals,
     ) -> Result<RestoredUsers, BackupError> {
         let (own, caller) = (SavedAccess::export(control).await?, control.ask(call::whoami(), CALL_TIMEOUT).await?);
-        let removed = self.removed_users(control, &own, removals).await?;
+        let removed_users = self.removed_users(control, &own, &removals).await?;
+        let removed_roles = self.removed_roles(&own, &removals);
+        let mut steps = self.without_roles(&removed_roles).steps(&own, &removed_users, &caller, replaces);
+        for name in removed_roles {
+            let reason = format!(
+                "it was removed; `--revive-role {name}` restores it, and with `--replace` existing users get it back"
+            );
+            steps.push((format!("role {name}"), Err(reason.into())));
+        }
         let mut notes = vec!["access keys and tokens are not in a backup, and are not restored".to_owned()];
         let mut refused = Vec::new();
-        for (subject, step) in self.steps(&own, &removed, &caller, replaces) {
+        for (subject, step) in steps {
             let reason = match step {
                 Ok(command) => match control.ask_access(call::change_access(command), CALL_TIMEOUT).await {
                     Ok(_) => continue,
@@ -115,7 +125,7 @@ impl SavedAccess {
         &self,
         control: &ControlClient,
         own: &SavedAccess,
-        removals: Removals,
+        removals: &Removals,
     ) -> Result<BTreeSet<String>, BackupError> {
         let in_cluster = match control.ask_access(call::removed_users(), CALL_TIMEOUT).await {
             Ok(removed) => removed.iter().map(ToString::to_string).collect(),
@@ -125,7 +135,30 @@ impl SavedAccess {
             Err(_) if removals.is_own_cluster => self.users_missing_from(own),
             Err(_) => BTreeSet::new(),
         };
-        Ok(&(&in_cluster | &removals.in_backup) - &removals.revived)
+        let in_backup: BTreeSet<String> =
+            removals.newest.as_ref().map(|newest| self.users_missing_from(newest)).unwrap_or_default();
+        Ok(&(&in_cluster | &in_backup) - &removals.revived_users)
+    }
+
+    /// The roles that stay removed. Nodes do not report removed roles. But the backed-up cluster once had all saved
+    /// roles, so it has removed those that it lacks.
+    fn removed_roles(&self, own: &SavedAccess, removals: &Removals) -> BTreeSet<String> {
+        let mut removed: BTreeSet<String> = self.roles.keys().cloned().collect();
+        removed.retain(|name| !own.roles.contains_key(name) && !removals.revived_roles.contains(name));
+        if !removals.is_own_cluster {
+            removed.retain(|name| removals.newest.as_ref().is_some_and(|newest| !newest.roles.contains_key(name)));
+        }
+        removed
+    }
+
+    /// Also takes the roles from their users, because the cluster refuses a user with an unknown role.
+    fn without_roles(&self, removed: &BTreeSet<String>) -> SavedAccess {
+        let mut rest = self.clone();
+        rest.roles.retain(|name, _| !removed.contains(name));
+        for user in rest.users.values_mut() {
+            user.roles.retain(|name| !removed.contains(name));
+        }
+        rest
     }
 
     /// A step for each role and user that differs from the cluster's `own`. Roles come first, because users refer to them.

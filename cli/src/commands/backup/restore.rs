@@ -12,7 +12,7 @@ use starling_backup::{
     BackupError, Counts, MissingIndex, PointChoice, Progress, Restore, RestoreOptions, RestoredUsers, TablePlan,
     Wholeness,
 };
-use starling_core::name::{BucketName, UserName};
+use starling_core::name::{BucketName, RoleName, UserName};
 use starling_core::wall::WallTime;
 
 use super::options::{IdentityArg, JobArgs};
@@ -91,7 +91,7 @@ pub struct RestoreArgs {
     /// Also change and delete keys that have a value, so that everything is as it was at that time
     #[arg(long)]
     replace: bool,
-    /// Also add the users and roles that the cluster lacks, except removed users; with --replace, reset the other ones
+    /// Also add the users and roles that the cluster lacks, except removed ones; with --replace, reset the other ones
     /// in the backup too
     #[arg(long)]
     users: bool,
@@ -99,6 +99,9 @@ pub struct RestoreArgs {
     /// several
     #[arg(long, value_name = "USER", requires = "users")]
     revive_user: Vec<UserName>,
+    /// Restore this role although it was removed, so that restored users get its permissions again; repeat it for several
+    #[arg(long, value_name = "ROLE", requires = "users")]
+    revive_role: Vec<RoleName>,
     /// Do not create the secondary indexes of the backup
     #[arg(long)]
     no_indexes: bool,
@@ -322,7 +325,11 @@ async fn restore_definitions(
     restore.mark_buckets().await?;
     let mut notes = restore.restore_settings(false).await?;
     restore.create_tables().await?;
-    let users = if args.users { restore.restore_users(&args.revive_user).await? } else { RestoredUsers::default() };
+    let users = if args.users {
+        restore.restore_users(&args.revive_user, &args.revive_role).await?
+    } else {
+        RestoredUsers::default()
+    };
     notes.extend(users.notes);
     Ok((notes, users.refused))
 }

@@ -131,7 +131,7 @@ async fn plan(session: &AdminSession, dead: &BTreeSet<NodeName>) -> Result<(Plan
 
 /// A full node refuses writes, so the change could not finish. The hint does not suggest adding nodes, because no node
 /// can join without a majority, or before the change has finished.
-fn check_disk_space(full_disks: &[String]) -> Result<(), Failure> {
+pub fn check_disk_space(full_disks: &[String]) -> Result<(), Failure> {
     let Some(shortage) = full_disks.first() else { return Ok(()) };
     Err(Failure::new(Kind::Refused, format!("nothing was done, because {shortage}")).hint(
         "make room on that node. The estimate includes data that is not compacted yet; if it is too high, or the removal \

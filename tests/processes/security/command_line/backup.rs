@@ -10,7 +10,7 @@ use super::secret_file;
 use crate::security::WITHIN;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_user_returns_with_its_password_and_role_only_if_the_restore_names_the_user() {
+async fn a_removed_user_returns_with_its_password_and_role_only_if_the_restore_names_both() {
     let cluster = Cluster::start_secure(1).await;
     let root = Starling::of(&cluster);
     let password = secret_file(&root, "password", "correct horse\n");
@@ -42,7 +42,7 @@ async fn a_removed_user_returns_with_its_password_and_role_only_if_the_restore_n
     assert!(notes.contains(&format!("older point of {}", text(&with_users["closed"]))), "{notes}");
     assert!(notes.contains("`--revive-user alice`"), "{notes}");
     assert_eq!(user_names(&root), ["root"]);
-    root.json(0, &["restore", target, "--users", "--revive-user", "alice"]);
+    root.json(0, &["restore", target, "--users", "--revive-user", "alice", "--revive-role", "carts"]);
     let alice = json!({"user": "alice", "method": "password", "roles": ["carts"], "grants": ["read:carts"]});
     assert_eq!(root.json(0, &["whoami", "--user", "alice", "--password-file", &password]), alice);
 
@@ -67,7 +67,7 @@ async fn a_restore_fails_at_its_end_if_the_cluster_refuses_a_role() {
         let role = AccessCommand::SetRole { role: format!("role{number}").parse().unwrap(), grants: [].into() };
         control.ask_access(call::change_access(role), WITHIN).await.unwrap();
     }
-    let restored = root.run(&["restore", &target, "--users"]);
+    let restored = root.run(&["restore", &target, "--users", "--revive-role", "carts"]);
     assert!(restored.code == Some(1) && restored.stderr.contains("but not role carts"), "{}", restored.stderr);
 }
 
@@ -91,6 +91,33 @@ async fn a_new_cluster_gets_no_user_that_a_later_point_lacks_or_that_it_has_remo
     assert_eq!(user_names(&new), ["root", "carol"]);
     new.json(0, &[&restore[..], &["--revive-user", "alice"]].concat());
     assert_eq!(user_names(&new), ["root", "alice", "carol"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_role_returns_to_its_users_only_if_the_restore_names_the_role() {
+    let (old_cluster, new_cluster) = tokio::join!(Cluster::start_secure(1), Cluster::start_secure(1));
+    let [old, new] = [&old_cluster, &new_cluster].map(Starling::of);
+    let password = secret_file(&old, "password", "correct horse\n");
+    let target = old.home().join("backup").display().to_string();
+    let whoami = ["whoami", "--user", "alice", "--password-file", &password];
+    old.json(0, &["role", "set", "carts", "read:carts"]);
+    old.json(0, &["role", "set", "stock", "read:stock"]);
+    old.json(0, &["user", "add", "alice", "--role", "carts", "--role", "stock", "--new-password-file", &password]);
+    let point = old.json(0, &["backup", "create", &target]);
+    old.json(0, &["role", "remove", "carts"]);
+    let restore = ["restore", &target, "--users", "--replace", "-y", "--at", text(&point["closed"])];
+
+    let notes = old.json(0, &restore)["notes"].to_string();
+    assert!(notes.contains("`--revive-role carts`"), "{notes}");
+    assert_eq!(old.json(0, &whoami)["grants"], json!(["read:stock"]));
+
+    // A new cluster learns of the removal from a later point.
+    old.json(0, &["backup", "create", &target]);
+    new.json(0, &restore);
+    assert_eq!(new.json(0, &whoami)["grants"], json!(["read:stock"]));
+
+    old.json(0, &[&restore[..], &["--revive-role", "carts"]].concat());
+    assert_eq!(old.json(0, &whoami)["roles"], json!(["carts", "stock"]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
