@@ -72,7 +72,8 @@ async fn a_restore_makes_only_those_types_overwriting_that_had_asked_for_it() {
     }
 
     run(&starling, "put used g/1 figs --type ordered");
-    assert!(target.refusal(&["--bucket", "plain", "--into", "used", "--replace"]).contains("--both-types"));
+    let refusal = starling.error(2, &target.restore_args(&["--bucket", "plain", "--into", "used", "--replace"]));
+    assert!(refusal.to_string().contains("--both-types"), "{refusal}");
     assert_eq!(run(&starling, "bucket show used")["siblings"], "keep");
 }
 
