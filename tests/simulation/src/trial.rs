@@ -67,11 +67,11 @@ const SLOW_TO_FIND: [Fault; 19] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 69] = [
+const KNOWN_SEEDS: [(Fault, u64); 70] = [
     (Fault::ReadBeforeSync, 63),
     (Fault::MintAfterRestore, 35),
-    (Fault::BatchFromOneBase, 82),
-    (Fault::DropMarkerUnseen, 108),
+    (Fault::BatchFromOneBase, 96),
+    (Fault::DropMarkerUnseen, 114),
     (Fault::DropCopyForDeparted, 2),
     (Fault::NeverRetry, 19),
     (Fault::WallStampOnly, 8),
@@ -79,7 +79,7 @@ const KNOWN_SEEDS: [(Fault, u64); 69] = [
     (Fault::CountRebuilding, 5),
     (Fault::SwitchBeforeCopied, 8),
     (Fault::WriteToOneLayout, 5),
-    (Fault::LosePage, 17),
+    (Fault::LosePage, 18),
     (Fault::NeverCompare, 38),
     (Fault::ConfirmByOldRing, 2),
     (Fault::GcByAge, 4),
@@ -97,7 +97,7 @@ const KNOWN_SEEDS: [(Fault, u64); 69] = [
     (Fault::DropNamedKey, 5),
     (Fault::TrustOmittedTombstones, 5),
     (Fault::FeedSkipsTrimmed, 23),
-    (Fault::FeedSkipsUnread, 158),
+    (Fault::FeedSkipsUnread, 175),
     (Fault::FeedSkipsReaped, 39),
     (Fault::FeedForgetsDeparted, 22),
     (Fault::RepeatIncrement, 2),
@@ -137,6 +137,7 @@ const KNOWN_SEEDS: [(Fault, u64); 69] = [
     (Fault::TrustDelayedAttempt, 16),
     (Fault::ForgetDroppedReceipts, 16),
     (Fault::RepeatAddition, 101),
+    (Fault::UseStaleSettings, 19),
 ];
 
 /// The distance between the first seeds of two searches.
