@@ -100,7 +100,7 @@ impl ClientTls {
     ) -> Result<ClientTls, SecurityError> {
         let loaded = ArcSwap::from_pointee(Contents::read(&files)?.load()?);
         let login = ArcSwap::from_pointee(source.first().clone());
-        let connections = Arc::new(OpenConnections::new(&loaded.load().trust));
+        let connections = Arc::new(OpenConnections::new(&loaded.load().trust, Duration::ZERO));
         let shared = Arc::new(Shared { inner, files, source, login, loaded, has_warned: AtomicBool::new(false) });
         Ok(ClientTls { shared, connections, allows_root_ca: false })
     }

@@ -81,6 +81,9 @@ pub struct NodeTls {
 }
 
 impl NodeTls {
+    /// How long a connection that this node has dialled outlasts the CA of its peer. The node uses this time to dial again.
+    pub const HANDOVER: Duration = Duration::from_secs(5);
+
     /// # Errors
     /// A file cannot be read, or peers would refuse this node because its certificate has another name, does not match
     /// the key, has expired, or is from another CA. It is also an error if nodes and clients have the same CA, or
@@ -91,7 +94,7 @@ impl NodeTls {
         Ok(Arc::new(NodeTls {
             files,
             name: name.clone(),
-            connections: OpenConnections::new(&loaded.trust),
+            connections: OpenConnections::new(&loaded.trust, NodeTls::HANDOVER),
             loaded: ArcSwap::from_pointee(loaded),
             https,
             prefers_http1: AtomicBool::new(false),

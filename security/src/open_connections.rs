@@ -6,14 +6,15 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::task::AtomicWaker;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use starling_proto::network::{BoxedStream, ByteStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Instant;
 
 use crate::Subject;
 use crate::authority::{Chain, Usage};
@@ -24,6 +25,8 @@ pub(crate) struct OpenConnections(Mutex<State>);
 
 struct State {
     trust: Arc<Trust>,
+    /// How long a dialled connection outlasts its CA, so that a new connection can take over first.
+    handover: Duration,
     connections: Vec<Weak<Connection>>,
 }
 
@@ -39,7 +42,7 @@ pub(crate) struct VerifiedChain {
 
 struct Connection {
     chain: VerifiedChain,
-    has_ended: AtomicBool,
+    ends_at: OnceLock<Instant>,
     reader: AtomicWaker,
     writer: AtomicWaker,
 }
@@ -50,22 +53,22 @@ struct RevocableStream<S> {
 }
 
 impl OpenConnections {
-    pub fn new(trust: &Arc<Trust>) -> OpenConnections {
-        OpenConnections(Mutex::new(State { trust: Arc::clone(trust), connections: Vec::new() }))
+    pub fn new(trust: &Arc<Trust>, handover: Duration) -> OpenConnections {
+        OpenConnections(Mutex::new(State { trust: Arc::clone(trust), handover, connections: Vec::new() }))
     }
 
     /// Returns a stream that fails once `chain` is no longer trusted. `verified_by` has the CAs of the handshake.
     pub fn add(&self, stream: impl ByteStream, chain: VerifiedChain, verified_by: &Trust) -> BoxedStream {
         let connection = Arc::new(Connection {
             chain,
-            has_ended: AtomicBool::new(false),
+            ends_at: OnceLock::new(),
             reader: AtomicWaker::new(),
             writer: AtomicWaker::new(),
         });
         let trust = self.lock().add(&connection);
         // The CAs may have changed during the handshake.
         if !trust.has_same_cas(verified_by) && !connection.chain.is_trusted_by(&trust) {
-            connection.end();
+            connection.end_after(Duration::ZERO);
         }
         Box::new(RevocableStream { stream, connection })
     }
@@ -79,14 +82,18 @@ impl OpenConnections {
         }
         state.trust = Arc::clone(trust);
         let open: Vec<Arc<Connection>> = state.connections.iter().filter_map(Weak::upgrade).collect();
+        let handover = state.handover;
         drop(state);
         let mut count = 0;
         for connection in open.iter().filter(|connection| !connection.chain.is_trusted_by(trust)) {
-            connection.end();
+            connection.end_after(match connection.chain.usage {
+                Usage::Server => handover,
+                Usage::Client => Duration::ZERO,
+            });
             count += 1;
         }
         if count > 0 {
-            tracing::info!(count, "closed the connections whose CA is no longer trusted");
+            tracing::info!(count, "closing the connections whose CA is no longer trusted");
         }
     }
 
@@ -116,13 +123,14 @@ impl VerifiedChain {
 }
 
 impl Connection {
-    fn end(&self) {
-        self.has_ended.store(true, Ordering::Release);
+    /// Each poll after the delay fails. A connection that is not polled again transfers nothing, so no timer is needed.
+    fn end_after(&self, delay: Duration) {
+        self.ends_at.get_or_init(|| Instant::now() + delay);
         self.reader.wake();
         self.writer.wake();
     }
 
-    /// Polls an operation unless the connection has ended. [`Connection::end`] wakes a pending operation.
+    /// Polls an operation unless the connection has ended. [`Connection::end_after`] wakes a pending operation.
     fn poll<T>(
         &self,
         waker: &AtomicWaker,
@@ -139,7 +147,7 @@ impl Connection {
     }
 
     fn check(&self) -> io::Result<()> {
-        if self.has_ended.load(Ordering::Acquire) {
+        if self.ends_at.get().is_some_and(|end| *end <= Instant::now()) {
             let reason = "the CA of the other side's certificate is no longer trusted";
             return Err(io::Error::new(io::ErrorKind::ConnectionAborted, reason));
         }

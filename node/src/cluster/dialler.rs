@@ -2,12 +2,13 @@
 //! ([`starling_proto::liveness`]).
 
 use std::mem;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, OptionFuture, join_all};
+use futures::future::{BoxFuture, Either, OptionFuture, join_all, select};
 use starling_core::backoff::Backoff;
 use starling_core::expiry::CLOCK_PRECISION;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run, RunVerdict};
@@ -217,7 +218,7 @@ impl Cluster {
         }
     }
 
-    /// Offers the connection for calls until it ends. If it falls silent, another one replaces it.
+    /// Offers the connection for calls until it ends. If it falls silent or is renewed, another one replaces it.
     async fn use_connection(self: &Arc<Self>, link: &Link, mut connection: Connection) {
         loop {
             let Connection { client, calls, liveness, run, cluster } = &mut connection;
@@ -233,18 +234,36 @@ impl Cluster {
                 () = self.compare_clocks(link) => None,
                 () = link.measure_distance(), if link.class == Class::Peer => None,
                 () = self.report_commits(client, (link.node, run.directory)), if is_witness => None,
-                replacement = liveness.replacement(ping, dial) => Some(replacement),
+                replacement = self.replacement(link, liveness.replacement(ping, dial)) => Some(replacement),
             };
             let Some(replacement) = replacement else { break };
             self.note_change_of(link);
-            let peer = self.name_of(link.node);
-            tracing::warn!(%peer, class = ?link.class, "a connection did not answer; a new one does");
             let Connection { calls, liveness, .. } = mem::replace(&mut connection, replacement);
             self.tasks.spawn_until_stopped(async move { liveness.finish(calls).await });
         }
         link.disconnect();
         self.note_change_of(link);
         tracing::debug!(peer = %link.node, class = ?link.class, "disconnected");
+    }
+
+    /// Waits for a connection to take over from the open one. If the dial of a renewal fails, the open one stays.
+    async fn replacement(self: &Arc<Self>, link: &Link, after_silence: impl Future<Output = Connection>) -> Connection {
+        let renewed = async {
+            loop {
+                link.renew.notified().await;
+                if let Ok(Some(connection)) = Box::pin(self.dial(link)).await {
+                    return connection;
+                }
+            }
+        };
+        match select(pin!(after_silence), pin!(renewed)).await {
+            Either::Left((connection, _)) => {
+                let peer = self.name_of(link.node);
+                tracing::warn!(%peer, class = ?link.class, "a connection did not answer; a new one does");
+                connection
+            }
+            Either::Right((connection, _)) => connection,
+        }
     }
 
     /// Reviews the settings at once, because the periodic review could miss a short disconnection, and would begin a

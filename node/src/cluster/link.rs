@@ -71,6 +71,8 @@ pub struct Link {
     pub(super) layout_fetch_lock: AsyncMutex<()>,
     /// Ends the dialler's back-off.
     pub redial: Notify,
+    /// Asks for a new connection that takes over from the open one.
+    pub renew: Notify,
     /// True once the first dial has succeeded or failed.
     pub tried: watch::Sender<bool>,
     /// The peer has become a member while this node was running. Requests need it at once, so they wait for the first dial.
@@ -103,6 +105,7 @@ impl Link {
             clock_at_start: AtomicI64::new(UNKNOWN_CLOCK),
             layout_fetch_lock: AsyncMutex::new(()),
             redial: Notify::new(),
+            renew: Notify::new(),
             tried: watch::Sender::new(false),
             is_new_member: AtomicBool::new(false),
             dropped: CancellationToken::new(),

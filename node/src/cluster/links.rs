@@ -83,6 +83,11 @@ impl Links {
         }
     }
 
+    /// Replaces each connection with a new one, without failing its calls.
+    pub fn renew(&self) {
+        self.read().values().for_each(|link| link.renew.notify_one());
+    }
+
     pub fn keep_only(&self, is_wanted: impl Fn(NodeId) -> bool) {
         let mut links = self.by_peer.write().unwrap_or_else(PoisonError::into_inner);
         for (_, link) in links.extract_if(.., |(node, _), _| !is_wanted(*node)) {

@@ -73,9 +73,12 @@ async fn a_retired_node_ca_ends_both_accepted_and_dialled_connections() {
     assert!(n1.reload().unwrap());
     // A client reads its files when it dials.
     assert_open(&mut connect(&alice, &n1).await).await;
-    for stream in [&mut from_n2, &mut to_n2, &mut of_alice] {
+    for stream in [&mut from_n2, &mut of_alice] {
         assert_says(stream.write_u8(7).await.unwrap_err(), RETIRED);
     }
+    tokio::time::pause();
+    tokio::time::advance(NodeTls::HANDOVER).await;
+    assert_says(to_n2.write_u8(7).await.unwrap_err(), RETIRED);
 }
 
 #[tokio::test]

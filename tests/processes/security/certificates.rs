@@ -167,7 +167,6 @@ async fn a_retired_client_ca_ends_its_native_and_http_connections() {
     let old_root = ClientTls::from_folder(copies.path(), "root").unwrap();
     let native = ControlClient::connect_over(&old_root, cluster.address(1)).await.unwrap();
     let mut http = cluster.http(1).over(old_root).connect().await.unwrap();
-    let renewing = cluster.control(1).await.unwrap();
 
     certs.rotate_authority("clients-authority", AUTHORITY_LIFETIME).unwrap();
     wait_logged(&cluster, 1, RELOADED).await;
@@ -177,12 +176,10 @@ async fn a_retired_client_ca_ends_its_native_and_http_connections() {
 
     certs.retire_old_authorities("clients-authority").unwrap();
     wait_closed(&native).await;
-    wait_logged(&cluster, 1, "closed the connections whose CA is no longer trusted").await;
+    wait_logged(&cluster, 1, "closing the connections whose CA is no longer trusted").await;
     assert!(http.send("GET", "/metrics", &[], "").await.is_err());
-    eventually("a client with a renewed certificate connects again", || async {
-        renewing.whoami(WITHIN).await.map_err(|error| error.to_string())
-    })
-    .await;
+    let renewed = ClientTls::from_folder(certs.path(), "root").unwrap();
+    ControlClient::connect_over(&renewed, cluster.address(1)).await.unwrap().whoami(WITHIN).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -93,15 +93,23 @@ async fn a_link_needs_a_user_of_the_other_region_who_can_do_nothing_else() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_link_closes_its_connection_when_the_ca_of_the_gateway_is_retired() {
     let (eu, us) = tokio::join!(secure_node(), secure_node());
-    add_link_user(&us, USER, LINKED).await;
-    copy_certificates(&eu, "us", &us);
-    eventually("the region is linked", || link(&eu, "us", &us, LINKED)).await;
-    wait_logged(&eu, 1, "connected to another region").await;
+    for (one, name, other) in [(&eu, "us", &us), (&us, "eu", &eu)] {
+        add_link_user(other, USER, LINKED).await;
+        copy_certificates(one, name, other);
+        eventually("the region is linked", || link(one, name, other, LINKED)).await;
+    }
+    bucket(&eu, "carts").await.put("alice", "figs").await.unwrap();
+    let carts = bucket(&us, "carts").await;
+    eventually("the value arrives", || async {
+        let read = carts.get("alice").await.map_err(|error| error.to_string())?;
+        if texts(&read) == ["figs"] { Ok(()) } else { Err(format!("{read:?}")) }
+    })
+    .await;
 
     // Any other CA will do as the replacement.
     let ca = eu.certs().path().join("nodes-authority.crt");
     fs::copy(ca, eu.certs().path().join("regions/us/nodes-authority.crt")).unwrap();
-    wait_logged(&eu, 1, "closed the connections whose CA is no longer trusted").await;
+    wait_logged(&eu, 1, "closing the connections whose CA is no longer trusted").await;
     eventually("the link is refused at its next dial", || async {
         let status = format!("{:?}", eu.control(1).await.unwrap().ask(call::regions(), WITHIN).await.unwrap());
         if status.contains("not signed by a trusted authority") { Ok(()) } else { Err(status) }

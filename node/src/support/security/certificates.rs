@@ -7,6 +7,7 @@ use arc_swap::ArcSwapOption;
 use starling_core::wall::WallTime;
 use starling_security::NodeTls;
 
+use crate::cluster::Cluster;
 use crate::runtime::environment::Environment;
 
 pub const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,10 +28,12 @@ impl CertificateReloader {
         self.error.load_full()
     }
 
-    pub async fn run(self: Arc<Self>) {
+    /// Connections to peers are renewed after each reload. So they have the new certificates before the old CA is retired.
+    pub async fn run(self: Arc<Self>, cluster: Arc<Cluster>) {
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;
             if self.reload().await {
+                cluster.links.renew();
                 tracing::info!(expires = %rfc3339(self.tls.expires()), "reloaded the certificates");
             }
         }

@@ -102,7 +102,7 @@ impl Security {
         let Some(TlsState { parts, sync, reloader }) = &self.tls_state else { return };
         let tasks = &self.cluster.tasks;
         tasks.spawn(Arc::clone(&parts.audit).write_until(tasks.stopping.clone()));
-        tasks.spawn_until_stopped(Arc::clone(reloader).run());
+        tasks.spawn_until_stopped(Arc::clone(reloader).run(Arc::clone(&self.cluster)));
         tasks.spawn_until_stopped(Arc::clone(self).reload_region_certificates());
         tasks.spawn_until_stopped(Arc::clone(sync).run());
         tasks.spawn_until_stopped(Arc::clone(&parts.passwords).forget_wrong_passwords());
