@@ -67,7 +67,7 @@ const SLOW_TO_FIND: [Fault; 19] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 70] = [
+const KNOWN_SEEDS: [(Fault, u64); 72] = [
     (Fault::ReadBeforeSync, 63),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 96),
@@ -99,10 +99,10 @@ const KNOWN_SEEDS: [(Fault, u64); 70] = [
     (Fault::FeedSkipsTrimmed, 23),
     (Fault::FeedSkipsUnread, 175),
     (Fault::FeedSkipsReaped, 39),
-    (Fault::FeedForgetsDeparted, 22),
+    (Fault::FeedForgetsDeparted, 246),
     (Fault::RepeatIncrement, 2),
     (Fault::RemoveWithoutRead, 21),
-    (Fault::DropExpiredAtOnce, 5),
+    (Fault::DropExpiredAtOnce, 7),
     (Fault::MajorityInOneLayout, 5),
     (Fault::RestartEpochs, 5),
     (Fault::CountCopyAsVote, 18),
@@ -138,6 +138,8 @@ const KNOWN_SEEDS: [(Fault, u64); 70] = [
     (Fault::ForgetDroppedReceipts, 16),
     (Fault::RepeatAddition, 101),
     (Fault::UseStaleSettings, 19),
+    (Fault::LeaveIntentsUndecided, 8),
+    (Fault::CutWithoutDrain, 3),
 ];
 
 /// The distance between the first seeds of two searches.
