@@ -81,7 +81,8 @@ pub struct NodeTls {
 }
 
 impl NodeTls {
-    /// How long a connection that this node has dialled outlasts the CA of its peer. The node uses this time to dial again.
+    /// How long a connection that this node has dialled stays open after the peer's CA is retired. The node uses this
+    /// time to dial again.
     pub const HANDOVER: Duration = Duration::from_secs(5);
 
     /// # Errors

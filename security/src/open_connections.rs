@@ -3,6 +3,7 @@
 //! TLS verifies a certificate only in the handshake, and a connection can last for months. So each connection keeps the
 //! other side's chain, which is verified again when the trusted CAs change. If the chain fails, so does every further
 //! read and write of the stream. This ends the connection whatever protocol it carries, and whichever side has dialled.
+//! An accepted connection fails at once. A dialled connection fails after the handover time, which may be zero.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -25,7 +26,7 @@ pub(crate) struct OpenConnections(Mutex<State>);
 
 struct State {
     trust: Arc<Trust>,
-    /// How long a dialled connection outlasts its CA, so that a new connection can take over first.
+    /// How long a dialled connection stays open after its CA is retired, so that a new connection can take over first.
     handover: Duration,
     connections: Vec<Weak<Connection>>,
 }

@@ -218,7 +218,7 @@ impl Cluster {
         }
     }
 
-    /// Offers the connection for calls until it ends. If it falls silent or is renewed, another one replaces it.
+    /// Offers the connection for calls until it ends. A new connection replaces it after silence or for a renewal.
     async fn use_connection(self: &Arc<Self>, link: &Link, mut connection: Connection) {
         loop {
             let Connection { client, calls, liveness, run, cluster } = &mut connection;
@@ -246,7 +246,8 @@ impl Cluster {
         tracing::debug!(peer = %link.node, class = ?link.class, "disconnected");
     }
 
-    /// Waits for a connection to take over from the open one. If the dial of a renewal fails, the open one stays.
+    /// Returns a new connection once the open connection has fallen silent or a renewal is requested. If the dial for a
+    /// renewal fails, the open connection stays in use.
     async fn replacement(self: &Arc<Self>, link: &Link, after_silence: impl Future<Output = Connection>) -> Connection {
         let renewed = async {
             loop {

@@ -2,7 +2,7 @@
 //!
 //! A call needs an established connection. Without a connection it fails at once as unreachable, so that nobody waits for
 //! a dead node. Only the first dial of a new member is waited for. `dialler.rs` replaces a connection that has ended or
-//! fallen silent.
+//! fallen silent, and renews each connection after a reload of the certificates.
 
 mod bulk_calls;
 mod call_times;
@@ -71,7 +71,7 @@ pub struct Link {
     pub(super) layout_fetch_lock: AsyncMutex<()>,
     /// Ends the dialler's back-off.
     pub redial: Notify,
-    /// Asks for a new connection that takes over from the open one.
+    /// Asks the dialler to replace the open connection, so that the link uses the reloaded certificates.
     pub renew: Notify,
     /// True once the first dial has succeeded or failed.
     pub tried: watch::Sender<bool>,

@@ -83,7 +83,7 @@ impl Links {
         }
     }
 
-    /// Replaces each connection with a new one, without failing its calls.
+    /// Asks the dialler to replace each connection. Calls in flight can finish on the old connection.
     pub fn renew(&self) {
         self.read().values().for_each(|link| link.renew.notify_one());
     }

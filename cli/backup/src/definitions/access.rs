@@ -141,7 +141,8 @@ impl SavedAccess {
     }
 
     /// The roles that stay removed. Nodes do not report removed roles. But the backed-up cluster once had all saved
-    /// roles, so it has removed those that it lacks.
+    /// roles, so it has removed those that it lacks. In another cluster, a missing role counts as removed only if the
+    /// newest point lacks it too.
     fn removed_roles(&self, own: &SavedAccess, removals: &Removals) -> BTreeSet<String> {
         let mut removed: BTreeSet<String> = self.roles.keys().cloned().collect();
         removed.retain(|name| !own.roles.contains_key(name) && !removals.revived_roles.contains(name));
@@ -151,7 +152,8 @@ impl SavedAccess {
         removed
     }
 
-    /// Also takes the roles from their users, because the cluster refuses a user with an unknown role.
+    /// A copy without the `removed` roles. Its users lose these roles too, because the cluster refuses a user with an
+    /// unknown role.
     fn without_roles(&self, removed: &BTreeSet<String>) -> SavedAccess {
         let mut rest = self.clone();
         rest.roles.retain(|name, _| !removed.contains(name));

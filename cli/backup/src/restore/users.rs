@@ -33,8 +33,9 @@ impl Restore {
         saved.restore(&self.control().await?, self.options.replaces, removals).await
     }
 
-    /// The users and roles of the newest later point that has users. They show removals that a new cluster knows nothing
-    /// of. Skips unreadable points, because damage to them may be the reason for restoring an earlier point.
+    /// The users and roles of the newest point that has users, if that point is later than `point`. A user or role that
+    /// is missing there was removed, which a new cluster cannot know. Skips unreadable points, because damage to them
+    /// may be the reason for restoring an earlier point.
     async fn newest_access_after(&self, point: &Manifest) -> Result<Option<SavedAccess>, BackupError> {
         let mut later = self.catalog.heads().await?;
         later.retain(|head| head.has_users && head.closed > point.closed && head.is_of_cluster(&point.scope.cluster));

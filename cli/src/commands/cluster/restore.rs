@@ -83,7 +83,8 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<(), Fa
     Ok(())
 }
 
-/// Each node checks that it has room for a second copy of its own data, but not for the partitions that it takes over.
+/// Checks that the remaining nodes have room for the partitions that they take over. A node itself checks only that it
+/// has room for a second copy of its own data.
 async fn check_room_for_removal(session: &AdminSession, without: &[NodeName]) -> Result<(), Failure> {
     let Some(plan) = plan_removal(session.layout()?, without) else { return Ok(()) };
     let mut peers = ask_moves(&session.peers).await;
@@ -95,7 +96,8 @@ async fn check_room_for_removal(session: &AdminSession, without: &[NodeName]) ->
     check_disk_space(&Impact::of(&plan, &peers).full_disks)
 }
 
-/// The change with which the new cluster begins. None if the removal is invalid: the node then refuses it with the reason.
+/// Plans the removal of `without`, which is the new cluster's first ring change. None if the removal is invalid: the
+/// node then refuses the request, and gives the reason.
 fn plan_removal(layout: &Layout, without: &[NodeName]) -> Option<Plan> {
     let names: BTreeSet<NodeName> = without.iter().cloned().collect();
     let dead = names.iter().filter_map(|name| layout.member_named(name)).map(|member| member.node).collect();

@@ -28,7 +28,8 @@ impl CertificateReloader {
         self.error.load_full()
     }
 
-    /// Connections to peers are renewed after each reload. So they have the new certificates before the old CA is retired.
+    /// Each reload of changed files also renews the connections to peers, so that these connections use the new
+    /// certificates before the old CA is retired.
     pub async fn run(self: Arc<Self>, cluster: Arc<Cluster>) {
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;

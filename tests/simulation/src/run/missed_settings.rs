@@ -37,7 +37,7 @@ impl Simulation {
             return None;
         }
         let primaries: Vec<HostId> = lock(&self.witness).primaries(&key()).into_iter().map(HostId).collect();
-        // With a single primary, a write needs no peer that could know better.
+        // With a single primary, a write needs no peer, so no newer setting can reach it.
         let [frozen, other, ..] = primaries[..] else { return None };
         self.injected.push("change of a setting during a pause");
         self.change_ttl(other, Some(AN_HOUR_IN_MILLIS));
