@@ -397,6 +397,8 @@ async fn a_shell_script_ends_at_the_first_command_that_fails() {
     assert_eq!(json(5)["found"], false);
     assert_eq!(lines.len(), 6, "the script goes on after a failed command: {printed}");
     assert_eq!(starling.json(3, &["get", "carts", "carol"])["found"], false);
+    // A second put would add a sibling, and a pipe takes only a single value.
+    starling.json(0, &["delete", "carts", "bob", "--w", "all"]);
     let human = run_script(&[]);
     assert!(String::from_utf8_lossy(&human.stdout).contains("it's beans"));
     starling.file("script", "put carts dora -\n3 figs\n");

@@ -54,7 +54,8 @@ async fn listings_are_complete_while_a_zone_is_down_and_refused_without_a_majori
     let (mut cluster, starling) = start_with_one_key().await;
     cluster.kill_noticed(&ZONE).await;
     let file = check_all_listings(&cluster, &starling, false).await;
-    check(&starling, &["import", "copy", &file], 0, false);
+    // Two of four members cannot store the mark of an import.
+    check(&starling, &["import", "copy", &file, "--allow", "unmarked"], 0, false);
     check(&starling, &["delete-all", "empty", "-y"], 0, false);
     check(&starling, &["buckets"], 0, false);
     assert!(!is_flagged(&cluster, "/buckets?buckets=true").await);
@@ -89,7 +90,7 @@ async fn listings_of_a_weak_bucket_say_that_they_may_be_incomplete_and_an_import
     let refused = starling.run(&["import", "copy", &file]);
     assert!(refused.code != Some(0) && refused.stderr.contains("--allow-incomplete"), "{}", refused.stderr);
     assert_eq!(starling.run(&["keys", "copy"]).text(), "");
-    check(&starling, &["import", "copy", &file, "--allow-incomplete"], 0, true);
+    check(&starling, &["import", "copy", &file, "--allow-incomplete", "--allow", "unmarked"], 0, true);
     assert_eq!(starling.run(&["keys", "copy"]).text(), "alice\n");
 }
 
