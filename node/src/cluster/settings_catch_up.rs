@@ -32,12 +32,14 @@ impl Cluster {
 
     /// Waits until this node has the settings of a majority, or of all peers that answer. Returns the peers that may
     /// still have newer settings than this node.
-    pub async fn catch_up_on_settings(self: &Arc<Self>, patience: Duration) -> BTreeSet<NodeId> {
+    pub async fn catch_up_on_settings(self: &Arc<Self>, patience: Option<Duration>) -> BTreeSet<NodeId> {
         self.review_settings();
         let has_ended = |catch_up: &CatchUp| catch_up.is_current(self.store.wall()) || !catch_up.is_fetching();
-        drop(tokio::time::timeout(patience, self.wait_for_settings(has_ended)).await);
-        // This process may have been paused during the wait.
-        self.review_settings();
+        if let Some(patience) = patience {
+            drop(tokio::time::timeout(patience, self.wait_for_settings(has_ended)).await);
+            // This process may have been paused during the wait.
+            self.review_settings();
+        }
         self.peers_that_may_know_more()
     }
 

@@ -61,7 +61,8 @@ impl Api {
         let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "http", verb = verb.as_str(), %trace);
         let done = match self.node.coordinator.request(trace, deadline) {
             Ok(mut request) => {
-                self.node.coordinator.learn_settings(&mut request).await;
+                // Request bodies have a budget of their own.
+                self.node.coordinator.learn_settings(&mut request, || 0).await;
                 let done = tokio::time::timeout_at((deadline + GRACE).into(), work(request).instrument(span)).await;
                 done.unwrap_or_else(|_elapsed| Err(timed_out(verb, timeout)))
             }

@@ -66,7 +66,8 @@ impl Admission {
         self.try_admit(bytes).ok_or_else(|| self.overloaded())
     }
 
-    fn try_admit(&self, bytes: usize) -> Option<Admitted> {
+    /// None at either limit.
+    pub fn try_admit(&self, bytes: usize) -> Option<Admitted> {
         if !self.bytes.could_hold(bytes) {
             return None;
         }

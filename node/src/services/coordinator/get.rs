@@ -62,7 +62,7 @@ impl Coordinator {
     /// # Errors
     /// [`RequestError`].
     pub async fn get(self: Arc<Self>, mut request: Request, get: GetRequest) -> Result<Found, RequestError> {
-        self.learn_settings(&mut request).await;
+        self.learn_settings(&mut request, || 0).await;
         let (began, key) = (Instant::now(), get.key.clone());
         let found = Arc::clone(&self).read(request, get).await;
         self.reads.note(began.elapsed());

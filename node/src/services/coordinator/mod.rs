@@ -186,12 +186,15 @@ impl Coordinator {
     }
 
     /// Call this before a request reads the settings of its bucket. If this node may have missed a change, it first
-    /// asks the peers that answer, for at most half of the request's time.
-    pub(crate) async fn learn_settings(&self, request: &mut Request) {
+    /// asks the peers that answer, for at most half of the request's time. `bytes` gives the size of the request's
+    /// values. The request waits only if admission control has room for them, because waiting requests pile up.
+    pub(crate) async fn learn_settings(&self, request: &mut Request, bytes: impl FnOnce() -> usize) {
         request.distrusted = if self.cluster.has_current_settings() {
             None
         } else {
-            Some(Arc::new(Box::pin(self.cluster.catch_up_on_settings(request.time_left() / 2)).await))
+            let admitted = self.admission.try_admit(bytes());
+            let patience = admitted.as_ref().map(|_| request.time_left() / 2);
+            Some(Arc::new(Box::pin(self.cluster.catch_up_on_settings(patience)).await))
         };
     }
 

@@ -78,7 +78,7 @@ impl Coordinator {
         put: PutRequest,
         present: Option<PresentExpiry>,
     ) -> Result<PutReply, RequestError> {
-        self.learn_settings(&mut request).await;
+        self.learn_settings(&mut request, || put.value.size()).await;
         let put = self.validate(put)?;
         let (began, deadline, bytes) = (Instant::now(), request.deadline, put.value.size());
         let wait = RegionWait::of(&put);
@@ -102,7 +102,7 @@ impl Coordinator {
         put: PutRequest,
     ) -> Result<PutReply, RequestError> {
         self.check_forwarded(&request, &put)?;
-        self.learn_settings(&mut request).await;
+        self.learn_settings(&mut request, || put.value.size()).await;
         let put = self.mark_if_delayed(&request, put, self.cluster.end_of_recent_stall());
         self.route(&mut self.begin_route(Origin::Peer, request, put)?, None).await
     }

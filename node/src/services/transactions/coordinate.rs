@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::OptionFuture;
+use starling_core::codec;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
@@ -47,7 +48,7 @@ impl Transactions {
         user: Option<&str>,
         asked: TransactRequest,
     ) -> Result<TransactOutcome, RequestError> {
-        self.coordinator.learn_settings(&mut request).await;
+        self.coordinator.learn_settings(&mut request, || codec::encode(&asked).len()).await;
         let id = asked.request_id;
         let sent_as = if asked.first_attempt || id.date().is_none() { Attempt::First } else { Attempt::Retry };
         let is_named = asked.name.is_some();

@@ -87,7 +87,7 @@ impl Coordinator {
         gets: Vec<GetRequest>,
     ) -> Result<Results<Found>, RequestError> {
         check_count(gets.len())?;
-        self.learn_settings(&mut request).await;
+        self.learn_settings(&mut request, || gets.len() * KEY_OVERHEAD).await;
         let admitted = self.admission.admit_bulk(gets.len() * KEY_OVERHEAD)?;
         let keys = self.plan_reads(&request, gets);
         let mut bulk = BulkRead { coordinator: &self, request: &request, admitted, keys, bytes: 0 };

@@ -117,7 +117,7 @@ impl Coordinator {
         mut request: Request,
         puts: Vec<PutRequest>,
     ) -> Result<Results<PutReply>, RequestError> {
-        self.learn_settings(&mut request).await;
+        self.learn_settings(&mut request, || puts.iter().map(|put| put.value.size()).sum()).await;
         let request = &request;
         let waits: Vec<_> = puts.iter().filter(|_| origin == Origin::Client).map(RegionWait::of).collect();
         let mut results = Vec::with_capacity(puts.len());
