@@ -46,7 +46,7 @@ impl Cluster {
     /// Call this before a report shows settings.
     ///
     /// # Errors
-    /// [`MayBeStale`] if this node is not current within [`REPORT_PATIENCE`].
+    /// This node has not become current after a short wait.
     pub async fn require_current_settings(self: &Arc<Self>) -> Result<(), MayBeStale> {
         if self.has_current_settings() {
             return Ok(());
